@@ -27,7 +27,8 @@ use rpc::{Consistency, OperateOptions};
 
 pub use self::carrier::recorded_backup;
 use self::destinations::Destinations;
-pub use self::handle::{BackupAssignment, Backups};
+pub use self::destinations::RemovedStore;
+pub use self::handle::{BackupAssignment, Backups, RecordsAssignment};
 pub(crate) use self::settings::found;
 pub(crate) use self::tracker::BackupTracker;
 use self::verdict::Facts;

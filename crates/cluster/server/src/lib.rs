@@ -50,7 +50,7 @@ mod server;
 mod traffic;
 mod trust;
 
-pub use backups::{BackupAssignment, Backups, recorded_backup};
+pub use backups::{BackupAssignment, Backups, RecordsAssignment, RemovedStore, recorded_backup};
 pub use catalog::presence::Unserved;
 pub use generation::{KeepError, generations_in, judge_statements};
 pub use journal::{HistoryConfig, Journal, Limits as JournalLimits};

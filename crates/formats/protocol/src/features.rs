@@ -38,6 +38,8 @@ pub enum Feature {
     DefaultCleanup,
     /// The log records that the stores in the servers' configurations count for nothing.
     IgnoredStores,
+    /// A removed store gets a record of that. An earlier release would use it again without a record of its return.
+    ClosedStores,
     /// The state before an unacknowledged loss stays, while later ones make room.
     KeptLosses,
     /// The setting `voters` limits the servers that vote. A leader of the previous release would give each a vote again.
@@ -66,6 +68,7 @@ impl Feature {
             | Self::KeptJoinTokens
             | Self::DefaultCleanup
             | Self::IgnoredStores
+            | Self::ClosedStores
             | Self::KeptLosses
             | Self::Standbys
             | Self::Capacity
@@ -102,6 +105,9 @@ impl Leveled for Command {
                 Feature::DefaultCleanup.level()
             }
             Self::BackupRows(rows) if rows.ignores_configured => Feature::IgnoredStores.level(),
+            Self::BackupRows(rows) if rows.destinations.values().any(|entry| entry.is_closed) => {
+                Feature::ClosedStores.level()
+            }
             Self::BackupRows(rows) if !rows.has_only_sentences() => Feature::ProblemValues.level(),
             Self::History(op) => match &**op {
                 HistoryOp::UndoRestore(undo) if undo.terms.locks.is_some() => {

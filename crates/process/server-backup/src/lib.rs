@@ -9,6 +9,7 @@ mod founding;
 mod later;
 mod places;
 mod probe;
+mod removals;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -72,10 +73,11 @@ fn monitor(settings: &Settings) -> Result<Option<MonitorUrl>> {
     MonitorUrl::parse(&settings.backup.heartbeat_url.0.to_string()).context("backup.heartbeat_url")
 }
 
-/// Starts the tests of the stores, and the engine's supervisor.
+/// Starts the tests of the stores, the records of removed ones, and the engine's supervisor.
 pub fn start(settings: &Settings, backups: Backups, connect: Connect, tasks: &Tasks) {
     let places = Arc::new(Places::new(settings));
     let probe = probe::Probe { backups: backups.clone(), places: Arc::clone(&places) };
+    let recorder = removals::Recorder { backups: backups.clone(), places: Arc::clone(&places) };
     let host = engine::Host {
         node: settings.node.name.clone(),
         datacenter: settings.node.datacenter.clone(),
@@ -86,6 +88,7 @@ pub fn start(settings: &Settings, backups: Backups, connect: Connect, tasks: &Ta
         places,
     };
     tasks.spawn(Arc::new(probe).run());
+    tasks.spawn(recorder.run());
     tasks.add(tokio::spawn(engine::supervise(Arc::new(host), Box::pin(tasks.stopped()))));
 }
 

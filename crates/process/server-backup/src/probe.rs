@@ -94,9 +94,13 @@ impl Probe {
             let probe = Arc::clone(self);
             let url = settings.url(store);
             let has_saved = backups.has_saved(store);
+            // The table forgets the use of a store that was just removed, whose directory must not be created again.
+            let is_removed = backups
+                .settings()
+                .is_some_and(|now| now.stores.iter().all(|present| present != store));
             let testing = super::on_thread(async move || {
                 let store = probe.places.open(&url)?;
-                store.expect_backup(has_saved);
+                store.expect_backup(has_saved || is_removed);
                 let newest = newest.map(|id| Name { id, encrypted: is_encrypted });
                 timeout(TIMEOUT, test(&store, newest, probe.places.data_dir.as_deref()))
                     .await

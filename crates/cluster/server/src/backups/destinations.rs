@@ -26,6 +26,15 @@ const ALARMS_MAX: usize = 2;
 #[derive(Debug, Default)]
 pub(super) struct Destinations(pub(super) Rows);
 
+/// A store that has left the servers' settings, and has yet to get the record of that.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct RemovedStore {
+    /// Its former entry of the settings.
+    pub store: String,
+    /// The [version](next_version) of its row, which tells one removal from the next, and is at least the time of this one.
+    pub(super) version: u64,
+}
+
 /// Shortens the name of a destination.
 pub(super) fn name(text: &str) -> String {
     text[..text.floor_char_boundary(NAME_MAX)].to_owned()
@@ -137,6 +146,31 @@ impl Destinations {
         removed.filter_map(|(key, _)| store_of(key))
     }
 
+    /// Returns those of them that are not closed. The table may not have followed the `present` stores yet.
+    pub(super) fn unclosed_stores(&self, present: &[String]) -> Vec<RemovedStore> {
+        let mut unclosed = Vec::new();
+        for (key, entry) in &self.0.destinations {
+            if let Some(store) = store_of(key)
+                && entry.is_removed
+                && !entry.is_closed
+                && !present.contains(store)
+            {
+                unclosed.push(RemovedStore { store: store.clone(), version: entry.version });
+            }
+        }
+        unclosed
+    }
+
+    /// Records that a removal needs no further work, unless the store was added again since.
+    pub(super) fn close(&mut self, removed: &RemovedStore, now_ms: u64) {
+        let key = StoreLocation::from(removed.store.as_str());
+        let known = self.0.destinations.get(&key).filter(|known| known.version == removed.version);
+        if let Some(known) = known {
+            let closed = Destination { is_closed: true, ..known.clone() };
+            self.write(&key, closed, now_ms);
+        }
+    }
+
     /// Returns the key of the servers' store at this location.
     fn store_at(&self, location: &StoreLocation) -> Option<StoreLocation> {
         let mut stores = self.live().filter(|(_, entry)| entry.own_name.is_some());
@@ -190,8 +224,10 @@ impl Destinations {
         if known.is_none() && self.0.destinations.len() >= DESTINATIONS_MAX {
             let all = self.0.destinations.iter();
             let all = all.filter(|(key, entry)| entry.is_removed || self.is_superseded(key, entry));
-            // A removed store goes last, since a server's configuration would bring it back.
-            let oldest = all.min_by_key(|(key, entry)| (store_of(key).is_some(), entry.version));
+            // A removed store goes last, since a server's configuration would bring it back, and it may still need its record.
+            let oldest = all.min_by_key(|(key, entry)| {
+                (store_of(key).is_some(), !entry.is_closed, entry.version)
+            });
             let Some((oldest, _)) = oldest else { return false };
             let oldest = oldest.clone();
             self.0.destinations.remove(&oldest);
@@ -375,6 +411,29 @@ mod tests {
         position.last.index += 1;
         table.advance(&position, Uuid::nil(), false, 4);
         assert_eq!(table.live().count(), 1);
+    }
+
+    #[test]
+    fn each_removal_of_a_store_is_closed_by_itself() {
+        use protocol::{FeatureLevel, Leveled as _};
+        let (stores, mut table) = (["/a".to_owned()], Destinations::default());
+        table.follow(&stores, 1);
+        assert_eq!(table.unclosed_stores(&[]), []);
+        table.follow(&[], 2);
+        assert_eq!(table.unclosed_stores(&stores), []);
+        let first = table.unclosed_stores(&[]).remove(0);
+        table.follow(&stores, 3);
+        table.follow(&[], 4);
+        table.close(&first, 5);
+        let second = table.unclosed_stores(&[]).remove(0);
+        table.close(&second, 6);
+        assert_eq!(table.unclosed_stores(&[]), []);
+        assert_eq!(Vec::from_iter(table.removed_stores()), ["/a"]);
+        let command = model::Command::BackupRows(Box::new(table.0.clone()));
+        assert_eq!(command.level(), FeatureLevel::Nine);
+        table.follow(&stores, 7);
+        table.follow(&[], 8);
+        assert_eq!(table.unclosed_stores(&[]).len(), 1);
     }
 
     #[test]

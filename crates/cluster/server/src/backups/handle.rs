@@ -8,7 +8,7 @@ use model::backup::Settings;
 use rpc::Cluster;
 
 use super::BackupTracker;
-use super::destinations::{self, Destinations};
+use super::destinations::{self, Destinations, RemovedStore};
 use crate::generation::Generations;
 
 /// The interval at which a cluster's first leader looks for the generation that it is about to start.
@@ -23,6 +23,19 @@ pub struct BackupAssignment {
     pub generation: protocol::GenerationTag,
     /// The settings, with at least one store.
     pub settings: Arc<Settings>,
+}
+
+/// The order to record in the stores which of them the cluster has left, and to which it has returned.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct RecordsAssignment {
+    /// The term in which this server leads.
+    pub term: u64,
+    /// The cluster's generation.
+    pub generation: protocol::GenerationTag,
+    /// The settings, which may have no store.
+    pub settings: Arc<Settings>,
+    /// The stores that need the record of their removal; none until the upgrade is finished.
+    pub removed: Vec<RemovedStore>,
 }
 
 /// A server's handle for the work on backups.
@@ -63,16 +76,43 @@ impl Backups {
 
     /// Returns what the engine is to do, as soon as that differs from `known`.
     pub async fn assignment(&self, known: Option<&BackupAssignment>) -> Option<BackupAssignment> {
+        let assign = |term, generation, settings: Arc<Settings>| {
+            (!settings.stores.is_empty()).then_some(BackupAssignment { term, generation, settings })
+        };
+        self.next_assignment(known, assign).await
+    }
+
+    /// Returns what is to be recorded in the stores, as soon as that differs from `known`.
+    pub async fn records_assignment(
+        &self,
+        known: Option<&RecordsAssignment>,
+    ) -> Option<RecordsAssignment> {
+        let assign = |term, generation, settings: Arc<Settings>| {
+            let removed = if self.tracker.local.has(protocol::Feature::ClosedStores) {
+                self.tracker.read(|table| table.unclosed_stores(&settings.stores))
+            } else {
+                Vec::new()
+            };
+            Some(RecordsAssignment { term, generation, settings, removed })
+        };
+        self.next_assignment(known, assign).await
+    }
+
+    /// Waits for another assignment than `known`. Only the leader of a cluster with settings has one, which `assign` makes.
+    async fn next_assignment<T: PartialEq>(
+        &self,
+        known: Option<&T>,
+        assign: impl Fn(u64, protocol::GenerationTag, Arc<Settings>) -> Option<T>,
+    ) -> Option<T> {
         let BackupTracker { local, leadership, .. } = &*self.tracker;
         loop {
             let (changed, elected) = (self.tracker.changed(), leadership.changed());
             let settings = local.state.view().backup().cloned();
-            let settings = settings.filter(|it| leadership.leads() && !it.stores.is_empty());
+            let settings = settings.filter(|_| leadership.leads());
             let (term, generation) = (leadership.term(), self.generations.ranked());
             let awaits_generation = settings.is_some() && generation.is_none();
             let now = settings.zip(generation);
-            let now =
-                now.map(|(settings, generation)| BackupAssignment { term, generation, settings });
+            let now = now.and_then(|(settings, generation)| assign(term, generation, settings));
             if now.as_ref() != known {
                 return now;
             }
@@ -82,6 +122,39 @@ impl Backups {
                 () = elected => {}
                 () = tokio::time::sleep(GENERATION_POLL), if awaits_generation => {}
             }
+        }
+    }
+
+    /// Records that a removed store has got its record, or is to get none. The leader's duty writes that to the log.
+    pub fn close_store(&self, removed: &RemovedStore) {
+        let now_ms = self.tracker.local.clock.now_ms();
+        self.tracker.update(|table| table.close(removed, now_ms));
+    }
+
+    /// Returns how long ago a store was removed.
+    pub fn time_since(&self, removed: &RemovedStore) -> Duration {
+        Duration::from_millis(self.tracker.local.clock.now_ms().saturating_sub(removed.version))
+    }
+
+    /// Waits until one of the servers' stores can restore the writes that precede the call.
+    pub async fn caught_up(&self, store: &str) {
+        let state = &self.tracker.local.state;
+        let wanted = state.view().history().map_or(0, |history| history.last.index);
+        loop {
+            let changed = self.tracker.changed();
+            let current = state.view().history().map(|history| history.timeline.id);
+            let has_writes = self.tracker.read(|table| {
+                let Some(entry) = table.of_store(store) else { return false };
+                let Some((timeline, index)) = entry.position else { return false };
+                entry.snapshot > 0
+                    && !entry.needs_base
+                    && Some(timeline) == current
+                    && index >= wanted
+            });
+            if has_writes {
+                return;
+            }
+            changed.await;
         }
     }
 

@@ -264,6 +264,27 @@ async fn the_leader_is_assigned_the_backup_and_every_server_can_raise_an_alarm()
     assert_eq!(next.newest_snapshot("/shelf"), Some(1));
 }
 
+#[tokio::test(start_paused = true)]
+async fn the_record_of_a_removal_is_owed_by_each_leader_until_one_has_written_it() {
+    let mut env = three_servers().await;
+    let (leader, follower) = (env.leader().await, env.follower().await);
+    let (cluster, own) = (env.cluster(follower), env.servers[&leader].backups());
+    ask(&cluster, add("/shelf")).await.unwrap();
+    tokio::time::timeout(SECOND, own.caught_up("/shelf")).await.unwrap_err();
+    let engine = own.cluster();
+    tokio::join!(biased; own.caught_up("/shelf"), report(&engine));
+    let remove = Change { remove: vec!["/shelf".to_owned()], ..Change::default() };
+    ask(&cluster, Request::Configure(remove)).await.unwrap();
+    drop((cluster, engine, own));
+
+    env.kill(leader).await;
+    let next = env.servers[&env.leader().await].backups();
+    let owed = next.records_assignment(None).await.unwrap();
+    assert_eq!(Vec::from_iter(owed.removed.iter().map(|removed| &removed.store)), ["/shelf"]);
+    next.close_store(&owed.removed[0]);
+    assert_eq!(next.records_assignment(Some(&owed)).await.unwrap().removed, []);
+}
+
 async fn stale_status(cluster: &Cluster) -> Status {
     let options = OperateOptions { stale: true, ..OperateOptions::default() };
     let response = cluster.operate(operation::Backup(Box::new(Request::Status)), options).await;

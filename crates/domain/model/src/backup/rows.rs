@@ -88,6 +88,9 @@ pub struct Destination {
     pub contents: Option<Contents>,
     /// Its last alarm, if it is one of the servers' stores.
     pub last_failure: Option<Failure>,
+    /// Whether a removed store has got the record of its removal, or is to get none.
+    #[serde(default, skip_serializing_if = "crate::is_default")]
+    pub is_closed: bool,
 }
 
 impl Destination {

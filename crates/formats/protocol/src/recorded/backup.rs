@@ -122,7 +122,15 @@ pub(super) fn parts() -> Messages {
     let roles = [Role::Standby, Role::Starting, Role::Saving];
     let states = [State::None, State::Starting, State::Ok, State::Failing];
     let delays = [Delay::Failure("a".to_owned()), Delay::NoBase, Delay::SlowUpload];
+    let (contents, last_failure) = (Some(Default::default()), Some(Default::default()));
+    let closed = model::backup::Destination {
+        contents,
+        last_failure,
+        is_closed: true,
+        ..Default::default()
+    };
     let messages = [
+        encoded(vec![("Destination.is_closed".to_owned(), closed)]),
         encoded(each_variant!(Request {
             Status, Configure, Report, Rehearsal, Sync, AwaitSync, SyncWithSnapshot,
         } of requests)),

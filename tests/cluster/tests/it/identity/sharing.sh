@@ -39,3 +39,13 @@ prints 'have not tested the new store .*/untested' consul snapshot configure -dr
 fails 'nothing was changed, since s1 cannot use' consul snapshot configure -remove="$PWD/store" "$PWD/file/new"
 fails 'nothing was changed, since s2 cannot use' consul snapshot configure -remove="$PWD/store" "$PWD/new"
 [ "$(consul snapshot configure -format=json | jq -r '.Stores[]')" = "$PWD/store" ]
+
+# A removed store gets a record as soon as it is back, and another when the cluster returns to it.
+mv store away
+consul snapshot configure -remove="$PWD/store"
+eventually grep -q 'cannot record in .*/store' s1.log s2.log
+[ ! -e store ]
+mv away store
+eventually grep -rqF '{"Kind":"removed","Successors":[]}' store/attempts
+consul snapshot configure "$PWD/store"
+eventually grep -rqF '{"Kind":"added"}' store/attempts

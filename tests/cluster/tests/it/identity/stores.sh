@@ -74,6 +74,7 @@ eventually grep -q 'far, which gets no backup' s1.log
 eventually consul snapshot configure -remove="$PWD/far" "$PWD/third"
 eventually consul snapshot sync
 consul snapshot configure -remove="$PWD/near"
+eventually grep -rqF "\"Successors\":[\"$PWD/third\"]" near/attempts
 consul kv put order 31
 eventually consul snapshot sync
 crash s1
