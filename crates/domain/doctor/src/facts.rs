@@ -184,12 +184,23 @@ pub struct Server {
     pub peer: Peer,
     /// Its `bootstrap_expect`; 1 in bootstrap mode.
     pub expect: Option<usize>,
+    /// Its settings for votes; `None` if gossip doesn't have them.
+    pub voting: Option<Voting>,
     /// Its Raft configuration, which all releases return. An error means that it did not respond.
     pub membership: Observed<Membership>,
     /// Its report.
     pub report: Observed<Report>,
     /// When the report was requested and received, by the examining agent's clock, in milliseconds since 1970.
     pub round_trip_ms: (i64, i64),
+}
+
+/// The settings of a server that decide about its vote.
+#[derive(Debug, Clone, Default)]
+pub struct Voting {
+    /// Its `voters`.
+    pub voters: Option<usize>,
+    /// Its zone; empty for none.
+    pub zone: String,
 }
 
 /// The identity of a server.

@@ -18,6 +18,7 @@ mod startup;
 #[cfg(test)]
 mod tests;
 mod upgrade;
+mod votes;
 mod workload;
 
 pub use self::capacity::mebibytes;
@@ -39,6 +40,7 @@ pub fn diagnose_agent(facts: &Agent) -> Vec<Finding> {
     findings.extend(pools::name_conflicts(facts));
     findings.extend(pools::joins(facts));
     findings.extend(servers::availability(facts));
+    findings.extend(votes::check(facts));
     findings.extend(facts.security.is_dns_token_unknown.then(dns::unknown_token));
     findings.extend(facts.stale_dns.as_ref().map(dns::check));
     findings.extend(servers::logs(facts));

@@ -40,6 +40,7 @@ pub fn diagnose_report(bytes: &[u8]) -> Vec<Finding> {
         Server {
             peer: Peer { id: raft.as_ref().map_or(0, |raft| raft.id), name: node, address },
             expect: Some(3),
+            voting: None,
             membership: raft.map(|raft| raft.membership).ok_or_else(String::new),
             report,
             round_trip_ms: (0, 1),

@@ -8,12 +8,14 @@ use std::time::Duration;
 use bytes::Bytes;
 use config::Settings;
 use consensus::{Consensus, State};
-use doctor::facts::{History, Membership, Observed, Peer, Port, Probe, Raft, Report, Server};
+use doctor::facts::{
+    History, Membership, Observed, Peer, Port, Probe, Raft, Report, Server, Voting,
+};
 use futures::FutureExt as _;
 use futures::future::{BoxFuture, OptionFuture, join_all};
 use gossip::{Gossip, Member, Status};
 use locks::{Mutex, watch};
-use model::member_tags::{MemberTags, ROLE, SERVER};
+use model::member_tags::{MemberTags, ROLE, SERVER, VoteTags};
 use pools::key_proof;
 use rpc::{Pool, PoolConfig, ServerAddress};
 use takeover::guards::HELD_TAG;
@@ -67,6 +69,13 @@ struct Target {
 impl Target {
     fn tag(&self, name: &str) -> Option<&str> {
         self.member.as_ref()?.tags.get(name).map(String::as_str)
+    }
+
+    fn voting(&self) -> Option<Voting> {
+        // A server announces these settings together with its Raft id.
+        let member = self.member.as_ref().filter(|_| self.id != 0)?;
+        let tags = VoteTags::parse(&member.tags);
+        Some(Voting { voters: tags.voters, zone: tags.zone.to_owned() })
     }
 
     fn peer(&self) -> Peer {
@@ -250,6 +259,7 @@ impl Reporter {
                 .tag("bootstrap")
                 .or(target.tag("expect"))
                 .and_then(|text| text.parse().ok()),
+            voting: target.voting(),
             membership: raft.map_or(peers, |raft| Ok(raft.membership.clone())),
             report,
             round_trip_ms: (requested, now_ms()),

@@ -115,7 +115,7 @@ fn quorum(facts: &Agent) -> Option<Finding> {
         let is_intended = facts.servers.iter().any(|it| it.expect == Some(2));
         return (voters.len() == 2 && !is_intended).then(|| {
             Warning
-                .finding("quorum", "0 more of 2 voters may fail: the cluster stops if either does")
+                .finding("quorum", "0 more of 2 voters may fail: with this even number, the cluster stops if either does")
                 .remedy("Add a third server, or start the one that has failed")
         });
     }

@@ -27,6 +27,7 @@ fn healthy() -> Agent {
         Server {
             peer: peer.clone(),
             expect: Some(3),
+            voting: Some(Voting::default()),
             membership: Ok(membership),
             report: Ok(report),
             round_trip_ms: (0, 0),
@@ -225,6 +226,49 @@ fn harmless_facts_raise_no_alarm() {
             (|it| report(it, 1).pools.unadvertised_bind = Some("b".into()), CALM),
         ],
     );
+}
+
+/// Returns a server in each of these zones. The first `voters` of them vote, and all have this setting.
+fn in_zones(zones: &str, voters: usize, setting: Option<usize>) -> Agent {
+    let peer = |id: u64| Peer { id, name: format!("s{}", id - 1), address: format!("a{id}") };
+    let peers = Vec::from_iter((1..).take(zones.len()).map(peer));
+    let server = |(peer, zone): (&Peer, char)| Server {
+        peer: peer.clone(),
+        expect: None,
+        voting: Some(Voting { voters: setting, zone: zone.to_string() }),
+        membership: Ok(Membership {
+            is_leader: peer.id == 1,
+            voters: peers[..voters].to_vec(),
+            learners: peers[voters..].iter().map(|learner| learner.id).collect(),
+        }),
+        report: Ok(Report { node: peer.name.clone(), ..Report::default() }),
+        round_trip_ms: (0, 0),
+    };
+    Agent { servers: peers.iter().zip(zones.chars()).map(server).collect(), ..healthy() }
+}
+
+#[test]
+fn votes_are_judged_by_their_number_their_zones_and_the_setting() {
+    let mut disagreeing = in_zones("abca", 3, Some(3));
+    disagreeing.servers[3].voting = Some(Voting::default());
+    let upgrading = Agent { upgrade: upgrade(false, &[]), ..in_zones("aaa", 3, Some(3)) };
+    for (facts, expected) in [
+        (in_zones("abcab", 3, Some(3)), None),
+        (in_zones("aab", 3, None), None),
+        (in_zones("aabbc", 5, None), None),
+        (in_zones("aaaaaa", 6, None), Some("6 voters are an even number")),
+        (in_zones("aabc", 3, Some(3)), Some(r#"zone "a" has a majority of the votes, 2 of 3"#)),
+        (in_zones("aaa", 3, Some(5)), Some("voters is 5, but the cluster has only 3")),
+        (disagreeing, Some("voters: unset on [s3], 3 on [s0, s1, s2]")),
+        (upgrading, Some("has no effect until the upgrade")),
+    ] {
+        let mut findings = diagnose_agent(&facts);
+        findings.retain(|finding| finding.severity <= Severity::Warning);
+        assert_eq!(findings.len(), usize::from(expected.is_some()), "{findings:#?}");
+        for (finding, text) in findings.iter().zip(expected) {
+            assert!(finding.check == "voters" && finding.message.contains(text), "{finding}");
+        }
+    }
 }
 
 #[test]
