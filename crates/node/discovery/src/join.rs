@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 
-use crate::discover::Discover;
+use crate::discover::{self, Discover, ProviderStringError};
 
 /// The number of addresses that one attempt tries.
 pub const ADDRESSES_MAX: usize = 10_000;
@@ -155,6 +155,60 @@ pub async fn resolve(
         }
     }
     (found.in_order, problems)
+}
+
+/// Checks the provider strings among texts that [`look_up`] takes.
+///
+/// # Errors
+/// If one is invalid.
+pub fn check_providers(texts: &[String]) -> Result<(), ProviderStringError> {
+    for text in texts.iter().filter(|text| discover::Config::is_provider_string(text)) {
+        discover::Config::from_provider_string(text)?;
+    }
+    Ok(())
+}
+
+/// What [`look_up`] has found for one text.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Located {
+    /// The machine, with the port that the text names, or else the default one.
+    pub address: SocketAddr,
+    /// Its gossip port, if a provider knows it.
+    pub gossip_port: Option<u16>,
+}
+
+/// Returns all addresses that a host or a provider string has now. `port` is for those that name none.
+///
+/// # Errors
+/// Why there is none. The text names the host or the provider, and no option of that.
+pub async fn look_up(
+    text: &str,
+    port: u16,
+    resolver: &dyn Resolve,
+) -> Result<Vec<Located>, String> {
+    let mut hosts = Vec::new();
+    if discover::Config::is_provider_string(text) {
+        let config = discover::Config::from_provider_string(text);
+        let provider = config.map_err(|error| error.to_string())?.open();
+        let name = provider.name();
+        let found = provider.addresses().await.map_err(|error| format!("{name}: {error}"))?;
+        if found.is_empty() {
+            return Err(format!("{name}: no machine was found"));
+        }
+        for machine in found {
+            hosts.push((JoinAddress { host: machine.host, port }, machine.port));
+        }
+    } else {
+        hosts.push((JoinAddress::parse(text, port).map_err(|error| error.to_string())?, None));
+    }
+
+    let (mut located, mut problems) = (Vec::new(), Vec::new());
+    for (host, gossip_port) in hosts {
+        let (addresses, unresolved) = resolve(std::slice::from_ref(&host), resolver).await;
+        located.extend(addresses.into_iter().map(|address| Located { address, gossip_port }));
+        problems.extend(unresolved);
+    }
+    if located.is_empty() { Err(problems.join("; ")) } else { Ok(located) }
 }
 
 /// Socket addresses in insertion order, without duplicates.

@@ -223,3 +223,16 @@ fn errors_are_logged_on_one_line() {
     let cause = "1 error(s) occurred:\n\n* Failed to join 10.0.0.1: refused";
     assert_eq!(one_line(cause), "1 error(s) occurred: * Failed to join 10.0.0.1: refused");
 }
+
+#[tokio::test]
+async fn a_lookup_has_every_address_of_a_name_or_says_why_there_is_none() {
+    let names = Names::of(&[("consul", &["10.0.0.1", "10.0.0.2"])]);
+    let found = look_up("consul", 8300, &names).await.unwrap();
+    let addresses = Vec::from_iter(found.iter().map(|machine| machine.address));
+    assert_eq!(addresses, sockets(&["10.0.0.1:8300", "10.0.0.2:8300"]));
+    for (text, cause) in [("gone:8300", "gone: "), ("provider=os", "provider=os is not supported")]
+    {
+        let error = look_up(text, 8300, &names).await.unwrap_err();
+        assert!(error.starts_with(cause), "{error}");
+    }
+}
