@@ -154,6 +154,7 @@ impl Command {
         Self::new(&history::undo::UNDO, history::undo::undo),
         Self::new(&info::SYNTAX, info::run),
         Self::new(&join::SYNTAX, join::run),
+        Self::new(&join_token::ADDRESSES, join_token::addresses),
         Self::new(&join_token::CREATE, |parsed, console| {
             http::flags_only(parsed, console, join_token::create)
         }),

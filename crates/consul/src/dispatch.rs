@@ -243,6 +243,7 @@ mod tests {
             ("history undo", &[&flag, "7"]),
             ("info", &[&flag]),
             ("join", &[&flag, "127.0.0.1"]),
+            ("join-token addresses", &[&flag]),
             ("join-token create", &[&flag]),
             ("join-token list", &[&flag]),
             ("join-token revoke", &[&flag, "11111111-1111-1111-1111-111111111111"]),

@@ -225,7 +225,7 @@ mod tests {
             ("acl replace-token", "admin", r#"{"SecretID":"s"}"#, "/SecretID", json!("s")),
             ("acl replication", "", r#"{"Enabled":true}"#, "/Enabled", json!(true)),
             ("join-token create", "", r#"{"ID":"i","Token":"t"}"#, "/Token", json!("t")),
-            ("join-token revoke", id, "true", "/ID", json!(id)),
+            ("join-token revoke", id, "[]", "/ID", json!(id)),
             ("join", "a b", "", "/Joined", json!(["a", "b"])),
             ("leave", "", "", "/Left", json!(true)),
             ("keyring", "-install=k", "", "/Action", json!("install")),

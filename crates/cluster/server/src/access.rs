@@ -17,8 +17,10 @@ use state::View;
 use crate::datacenters::Datacenters;
 use crate::leadership::LeaderTracker;
 use crate::local::{LocalServer, own};
+use crate::proposer::Proposer;
 
 mod accessor_cache;
+mod admin_token;
 mod generations;
 pub(crate) mod keys;
 pub(crate) mod listing;
@@ -47,6 +49,7 @@ pub(crate) struct Resolver {
     local: Arc<LocalServer>,
     leadership: Arc<LeaderTracker>,
     datacenters: Arc<Datacenters>,
+    proposer: Arc<Proposer>,
     policies: PolicyCache,
     privileges: PrivilegesCache,
     accessors: AccessorCache,
@@ -59,18 +62,31 @@ impl Resolver {
         local: Arc<LocalServer>,
         leadership: Arc<LeaderTracker>,
         datacenters: Arc<Datacenters>,
+        proposer: Arc<Proposer>,
     ) -> Self {
         let tenth = local.config.capacity.shares().bytes(model::Buffer::CompiledRules) / 10;
         Self {
             local,
             leadership,
             datacenters,
+            proposer,
             policies: PolicyCache::new(3 * tenth),
             privileges: PrivilegesCache::new(6 * tenth),
             accessors: AccessorCache::new(tenth),
             remote: RemoteTokens::new(10 * tenth),
             denial_log: DenialLog::default(),
         }
+    }
+
+    /// Returns the state for a request that looks up its own token. The first one with the admin token creates that.
+    pub(crate) async fn view_for(&self, token: &Text) -> Result<View, Error> {
+        let view = self.local.state.view();
+        if !admin_token::is_awaited(&view, token) {
+            return Ok(view);
+        }
+        drop(view);
+        Box::pin(admin_token::claim(self, Hop::First, token)).await?;
+        Ok(self.local.state.view())
     }
 
     /// Resolves `token` to its permissions, and fails unless it passes `check`.

@@ -114,7 +114,7 @@ async fn restore_local(
     options: RestoreOptions,
     archive: ByteStream,
 ) -> Result<RestoreSummary, Error> {
-    let view = restorer.local.state.view();
+    let view = restorer.resolver.view_for(&options.token).await?;
     let authorized =
         restorer.resolver.authorize(&view, &options.token, TokenCheck::Management).await;
     let accessor = restorer.resolver.accessor(&view, &options.token);
@@ -199,6 +199,16 @@ async fn admit(
     extent: Extent,
 ) -> Result<Decision, Error> {
     let Restorer { local, proposer, .. } = restorer;
+    // A server of the previous release can't decode those rows, even if the restore leaves them out.
+    if checked.verified.provenance.trust.needs_lasting_tokens() {
+        let level = protocol::Feature::LastingJoinTokens.level();
+        if local.state.view().finished_level() < Some(level) {
+            return Err(Error::Invalid(format!(
+                "the snapshot has lasting join tokens, which need the upgrade to {} to be finished; run: consul operator upgrade finish",
+                level.release()
+            )));
+        }
+    }
     let loaded_bytes = checked.verified.memory_bytes;
     memory::foresee(local, loaded_bytes)?;
     let locks = local.state.view().lock_rule(&checked.credentials.provenance);

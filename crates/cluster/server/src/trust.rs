@@ -7,24 +7,25 @@ pub(crate) mod dns;
 pub(crate) mod duty;
 pub(crate) mod eviction;
 pub(crate) mod gossip_keys;
+mod join_tokens;
 pub(crate) mod keyring;
 mod tokens;
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use authority::join_token::{self, Invitation};
 use gossip::Status;
 use model::member_tags::MemberTags;
 use model::trust::{
-    Authority, ClusterSettings, JoinRole, JoinToken, NewJoinToken, Roots, RootsVersion,
-    TrustChange, TrustRequest, TrustResponse, TrustRow, TrustStatus,
+    Authority, ClusterSettings, Roots, RootsVersion, TrustChange, TrustRequest, TrustResponse,
+    TrustRow, TrustStatus,
 };
-use model::{Command, CommandResponse, Error, Secret, Text, TokenId};
+use model::{Command, CommandResponse, Error, Text, TokenId};
 use rpc::Consistency;
 use state::TrustTable;
 use state::archive::MeshAuthority;
 
+use self::eviction::TokenChoice;
 use crate::access::Resolver;
 use crate::datacenters::Datacenters;
 use crate::generation::Generations;
@@ -34,15 +35,6 @@ use crate::local::config::TrustConfig;
 use crate::proposer::Proposer;
 use crate::proposer::node_locks::NodeLocks;
 use crate::proposer::stamp::Author;
-
-/// The most join tokens that have not expired.
-const JOIN_TOKENS_MAX: usize = 10_000;
-
-/// The longest life of a join token.
-const JOIN_TOKEN_TTL_MAX: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
-
-/// The most addresses that the creator of a join token names.
-const ADDRESSES_MAX: usize = 16;
 
 /// What the requests and duties of the authority work with.
 pub(crate) struct Trust {
@@ -133,21 +125,25 @@ pub(crate) async fn execute(
             return authority(local, &table).cloned().map(TrustResponse::Authority);
         }
         TrustRequest::CreateJoinToken(wanted) => {
-            let (token, text) = new_join_token(local, &table, wanted)?;
-            change.put(None, TrustRow::JoinToken(token.clone()));
-            commit(trust, &author, change).await?;
+            let (token, text) = Box::pin(join_tokens::create(trust, &author, wanted)).await?;
             return Ok(TrustResponse::JoinToken(token, text));
         }
-        TrustRequest::RevokeJoinToken(id) => {
-            let row = table.get(&TrustRow::join_token_name(*id));
-            change.delete(TrustRow::clone(
-                row.ok_or_else(|| Error::NotFound(format!("there is no join token {id}")))?,
-            ));
+        TrustRequest::RevokeJoinToken(id) => join_tokens::revoke(&table, *id, &mut change)?,
+        TrustRequest::JoinAddresses => {
+            return Ok(TrustResponse::JoinAddresses(cluster(local, &table)?.addresses.clone()));
         }
-        TrustRequest::RevokeNode(name) | TrustRequest::RevokeNodeOnly(name) => {
-            let keeps_join_token = matches!(request, TrustRequest::RevokeNodeOnly(_));
-            Box::pin(revoke_node(trust, &author, name, keeps_join_token)).await?;
-            return status(trust).map(TrustResponse::Status);
+        TrustRequest::SetJoinAddresses(addresses) => {
+            Box::pin(join_tokens::set_addresses(trust, &author, addresses)).await?;
+            return Ok(TrustResponse::JoinAddresses(addresses.clone()));
+        }
+        TrustRequest::RevokeNode(name) => {
+            return Box::pin(revoke_node(trust, &author, name, TokenChoice::Unmade)).await;
+        }
+        TrustRequest::RevokeNodeOnly(name) => {
+            return Box::pin(revoke_node(trust, &author, name, TokenChoice::Keep)).await;
+        }
+        TrustRequest::RevokeNodeAndToken(name) => {
+            return Box::pin(revoke_node(trust, &author, name, TokenChoice::Revoke)).await;
         }
         TrustRequest::Rotate => {
             let before = rotatable(local, &table)?;
@@ -165,8 +161,8 @@ async fn revoke_node(
     trust: &Trust,
     author: &Author,
     name: &str,
-    keeps_join_token: bool,
-) -> Result<(), Error> {
+    choice: TokenChoice,
+) -> Result<TrustResponse, Error> {
     let local = &*trust.local;
     // A join that counts a use of the token would invalidate the change.
     let turn = trust.counted_joins.lock().await;
@@ -176,9 +172,7 @@ async fn revoke_node(
     if was_enrolled {
         eviction::revoke(local, &table, name, &mut change)?;
     }
-    if !keeps_join_token {
-        eviction::delete_join_tokens(&table, name, &mut change);
-    }
+    eviction::settle_join_tokens(&table, name, choice, local.clock.now_ms(), &mut change)?;
     // The leader that has revoked it may have had a release that keeps the gossip key.
     let is_key_due = || gossip_keys::status(trust, &table).is_some_and(|key| !key.is_running);
     if was_enrolled || is_key_due() {
@@ -187,7 +181,8 @@ async fn revoke_node(
         commit(trust, author, change).await?;
     }
     drop(turn);
-    eviction::evict(trust, author, name, was_enrolled).await
+    eviction::evict(trust, author, name, was_enrolled).await?;
+    status(trust).map(TrustResponse::Status)
 }
 
 /// Returns the table of the authority as soon as it differs from `known`.
@@ -286,71 +281,6 @@ fn rotatable<'a>(local: &LocalServer, table: &'a TrustTable) -> Result<&'a Autho
     Ok(authority)
 }
 
-fn new_join_token(
-    local: &LocalServer,
-    table: &TrustTable,
-    wanted: &NewJoinToken,
-) -> Result<(JoinToken, Secret), Error> {
-    let (cluster, roots) =
-        (duty::current_settings(local, cluster(local, table)?), &authority(local, table)?.roots);
-    let NewJoinToken { role, node, ttl, uses, addresses } = wanted.clone();
-    let now_ms = local.clock.now_ms();
-    let is_name = |name: &str| {
-        (1..=255).contains(&name.len()) && name.bytes().all(|it| it.is_ascii_graphic())
-    };
-    let refusal = if ttl < Duration::from_secs(1) || ttl > JOIN_TOKEN_TTL_MAX {
-        Some("the TTL must be between 1 second and 10 years".to_owned())
-    } else if uses == Some(0) {
-        Some("the number of uses must be at least 1".to_owned())
-    } else if node.len() > 255
-        || addresses.len() > ADDRESSES_MAX
-        || !addresses.iter().all(|it| is_name(it))
-    {
-        Some(format!(
-            "expected a node name and at most {ADDRESSES_MAX} addresses, each of at most 255 characters"
-        ))
-    } else if let Err(refusal) = authority::admission::check_name(&node)
-        && !node.is_empty()
-    {
-        Some(refusal.to_string())
-    } else if addresses.iter().any(|it| it.contains('/')) {
-        Some("an address is a server's host or host:port, without a scheme or a path".to_owned())
-    } else if table.join_tokens().filter(|it| it.expires_ms > now_ms).count() >= JOIN_TOKENS_MAX {
-        Some(format!("there are {JOIN_TOKENS_MAX} join tokens; revoke some"))
-    } else if let JoinRole::Datacenter(name) = &role {
-        refuse_datacenter(&cluster, name)
-    } else {
-        None
-    };
-    if let Some(refusal) = refusal {
-        return Err(Error::Invalid(refusal));
-    }
-    let addresses = if addresses.is_empty() { cluster.addresses.clone() } else { addresses };
-    let invitation =
-        Invitation::new(&cluster, roots, role.clone(), &addresses, local.config.server_port);
-    let uses_left = if matches!(role, JoinRole::Datacenter(_)) { Some(1) } else { uses };
-    let expires_ms = now_ms.saturating_add(u64::try_from(ttl.as_millis()).unwrap_or(0));
-    let token =
-        JoinToken { id: join_token::id(&invitation.secret), role, node, expires_ms, uses_left };
-    Ok((token, Secret(invitation.encode().into())))
-}
-
-fn refuse_datacenter(cluster: &ClusterSettings, name: &str) -> Option<String> {
-    let is_valid = |it: u8| it.is_ascii_lowercase() || it.is_ascii_digit() || b"-_".contains(&it);
-    if cluster.datacenter != cluster.primary_datacenter {
-        Some(format!("only datacenter {} admits new datacenters", cluster.primary_datacenter))
-    } else if name == cluster.datacenter
-        || !(1..=63).contains(&name.len())
-        || !name.bytes().all(is_valid)
-    {
-        Some(format!(
-            "invalid new datacenter {name:?}: use another name of lowercase letters, digits, '-' and '_'"
-        ))
-    } else {
-        None
-    }
-}
-
 fn status(trust: &Trust) -> Result<TrustStatus, Error> {
     let local = &*trust.local;
     let view = local.state.view();
@@ -360,7 +290,7 @@ fn status(trust: &Trust) -> Result<TrustStatus, Error> {
         roots: authority.roots.clone(),
         waits_for: laggards(trust, authority),
         gossip_key: gossip_keys::status(trust, table),
-        join_tokens: table.join_tokens().filter(|it| it.expires_ms > now_ms).cloned().collect(),
+        join_tokens: table.join_tokens().filter(|it| !it.is_expired(now_ms)).cloned().collect(),
         nodes: table
             .nodes()
             .map(|it| model::trust::Enrollment { token: TokenId::default(), ..it.clone() })

@@ -2,12 +2,15 @@
 
 use anyhow::{Context as _, Result, bail};
 use authority::join_token::{self, Invitation};
-use client::{Client, Method};
+use client::Client;
+use client::bodies::Period;
+use client::bodies::authority::{JoinAddressesInput, JoinToken, JoinTokenInput};
 use serde_json::json;
 use wording::labeled;
 
+use super::tls::REPLACE_CLIENT_TOKEN;
 use crate::console::Console;
-use crate::flags::{Argument, Parsed, Syntax, flags};
+use crate::flags::{Argument, GoTime, Parsed, Syntax, flags};
 use crate::http;
 use crate::outcome::{Failure, Status};
 use crate::output;
@@ -19,17 +22,25 @@ flags! {
     struct CreateFlags {
         /// Admit servers instead of client agents.
         server: bool,
-        /// Expire after this time. [default: 1h]
-        ttl: Option<String> as "time",
-        /// Admit at most this many agents. [default: one server, or any number of client agents]
+        /// Make a token that machines keep in their settings, without a limit of time or uses.
+        lasting: bool,
+        /// Expire after this time. [default: 1h, or never with -lasting]
+        ttl: Option<GoTime> as "time",
+        /// Admit at most this many agents. [default: one server, or any number of client agents or with -lasting]
         uses: Option<u64> as "number",
         /// Admit only the node with this name.
         node: String as "name",
-        /// Name or address of a server, which agents try before the current addresses, and remember. [default: those of
-        /// consul setup init]
+        /// Name or address of a server, which agents try before the current addresses, and remember. With -lasting it may
+        /// be a provider string. [default: those of consul join-token addresses]
         address: Vec<String> as "host[:port]",
         /// Admit the first server of a new datacenter with this name.
         new_datacenter: String as "name",
+    }
+
+    /// Flags of `join-token addresses`.
+    struct AddressesFlags {
+        /// Give out no addresses.
+        clear: bool,
     }
 }
 
@@ -38,9 +49,10 @@ pub(super) const CREATE: Syntax = Syntax {
     arguments: &[],
     summary: "Create a token with which agents join",
     about: "Create a join token and print it. An agent that is started with it gets a certificate, the gossip key, the \
-            cluster's settings and its own ACL token. The cluster must come from 'consul agent -server -init'.",
+            cluster's settings and its own ACL token. The cluster must have its own authority, as after 'consul setup'.",
     example: "consul join-token create -server -uses=2\n\
-              consul join-token create -ttl=24h -address=consul.example.com",
+              consul join-token create -ttl=24h -address=consul.example.com\n\
+              consul join-token create -lasting -server -save-secret=server.token",
     flags: &[CreateFlags::TABLE, output::FORMAT, SAVE_SECRET, http::DATACENTER, http::AGENT],
 };
 
@@ -63,25 +75,39 @@ pub(super) const REVOKE: Syntax = Syntax {
     flags: &[output::FORMAT, http::DATACENTER, http::AGENT],
 };
 
+pub(super) const ADDRESSES: Syntax = Syntax {
+    name: "join-token addresses",
+    arguments: &[Argument::word("[ADDRESS...]")],
+    summary: "Show or replace the addresses that the cluster gives out",
+    about: "Show or replace the addresses at which agents look for the servers. Each is a name or an IP address, which may \
+            have the servers' port, or the provider string of a cloud's auto-join. Running agents learn them, and new join \
+            tokens have them. Existing tokens keep their own.",
+    example: "consul join-token addresses\n\
+              consul join-token addresses consul.example.internal",
+    flags: &[AddressesFlags::TABLE, output::FORMAT, http::DATACENTER, http::AGENT],
+};
+
 pub(super) async fn create(
     client: &Client,
     parsed: &Parsed,
     console: &mut Console<'_>,
 ) -> Result<()> {
-    let CreateFlags { server, ttl, uses, node, address, new_datacenter } =
+    let CreateFlags { server, lasting, ttl, uses, node, address, new_datacenter } =
         CreateFlags::read(parsed);
+    let ttl = ttl.map(|ttl| ttl.to_std().context("-ttl must not be negative")).transpose()?;
     let file = SecretFile::from_flags(parsed)?;
-    let body = json!({"Server": server, "TTL": ttl, "Uses": uses, "Node": node, "Addresses": address, "NewDatacenter": new_datacenter});
-    let created = client
-        .send_json(
-            Method::PUT,
-            ("/v1/operator/join-token", ""),
-            Some(&body),
-            &http::write_options(parsed),
-        )
-        .await;
+    let wanted = JoinTokenInput {
+        server,
+        new_datacenter,
+        node,
+        ttl: ttl.map(Period),
+        uses,
+        addresses: address,
+        lasting,
+    };
+    let created = client.create_join_token(&wanted, &http::write_options(parsed)).await;
     let created = created.context("Error creating the join token")?;
-    secret_file::deliver(file, created, "Token", parsed, console)
+    secret_file::deliver(file, json!(created), "Token", parsed, console)
 }
 
 pub(super) async fn list(
@@ -89,25 +115,22 @@ pub(super) async fn list(
     parsed: &Parsed,
     console: &mut Console<'_>,
 ) -> Result<()> {
-    let wants_json = output::wants_json(parsed)?;
-    let tokens =
-        http::read_json::<Vec<serde_json::Value>>(client, parsed, "/v1/operator/join-tokens", None)
-            .await;
+    let tokens = client.join_tokens(&http::query_options(parsed)).await;
     let tokens = tokens.context("Error listing the join tokens")?;
-    if wants_json {
-        output::print_json(console, &tokens);
-        return Ok(());
+    output::print(parsed, console, &tokens, |console| table(&tokens).print(console))
+}
+
+fn table(tokens: &[JoinToken]) -> Table {
+    let mut table = Table::new(["ID", "Admits", "Node", "Uses left", "Expires", "Lasting"]);
+    for token in tokens {
+        let admits = format!("{} {}", token.role, token.new_datacenter);
+        let node = if token.node.is_empty() { "any" } else { token.node.as_str() };
+        let uses = token.uses_left.map_or("any".to_owned(), |left| left.to_string());
+        let expires = if token.never_expires { "never" } else { token.expiration_time.as_str() };
+        let lasting = if token.lasting { "yes" } else { "no" };
+        table.row([token.id.as_str(), admits.trim_end(), node, &uses, expires, lasting]);
     }
-    let mut table = Table::new(["ID", "Admits", "Node", "Uses left", "Expires"]);
-    for token in &tokens {
-        let text = |field: &str| token[field].as_str().unwrap_or_default();
-        let admits = format!("{} {}", text("Role"), text("NewDatacenter"));
-        let uses = token["UsesLeft"].as_u64().map_or("any".to_owned(), |it| it.to_string());
-        let node = Some(text("Node")).filter(|it| !it.is_empty()).unwrap_or("any");
-        table.row([text("ID"), admits.trim_end(), node, &uses, text("ExpirationTime")]);
-    }
-    table.print(console);
-    Ok(())
+    table
 }
 
 pub(super) fn revoke(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, Failure> {
@@ -118,29 +141,90 @@ pub(super) fn revoke(parsed: &Parsed, console: &mut Console<'_>) -> Result<Statu
         // The secret stays out of the URL.
         let id = match model::parse_uuid(word.as_bytes()) {
             Some(id) => id,
-            None if !word.trim().starts_with(join_token::PREFIX) => {
+            None if !join_token::has_prefix(word) => {
                 bail!("Expected a token, or a whole ID from 'consul join-token list'");
             }
             None => join_token::id(
                 &word.parse::<Invitation>().map_err(|error| labeled!("{error}"))?.secret,
             ),
         };
-        let options = http::write_options(parsed);
-        let revoked = client
-            .send_json(
-                Method::DELETE,
-                ("/v1/operator/join-token/", &id.to_string()),
-                None,
-                &options,
-            )
-            .await;
+        let id = id.to_string();
+        let tokens = client.join_tokens(&http::query_options(parsed)).await;
+        let tokens = tokens.context("Error revoking the join token")?;
+        let revoked = client.revoke_join_token(&id, &http::write_options(parsed)).await;
         revoked.context("Error revoking the join token")?;
-        output::report(
-            parsed,
-            console,
-            format!("Revoked join token {id}"),
-            &json!({"ID": id.to_string()}),
-        );
+        output::report(parsed, console, format!("Revoked join token {id}"), &json!({"ID": id}));
+        if tokens.iter().any(|token| token.id == id && token.founding) {
+            output::with_instructions(parsed, console, |console| {
+                console.println(REPLACE_CLIENT_TOKEN);
+            });
+        }
         Ok(())
     })
+}
+
+pub(super) fn addresses(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, Failure> {
+    let clears = AddressesFlags::read(parsed).clear;
+    if clears && !parsed.arguments.is_empty() {
+        return Err(Failure::usage("Expected either addresses or -clear"));
+    }
+    let replaces = clears || !parsed.arguments.is_empty();
+    http::with_client(parsed, console, async |client, console| {
+        let current = if replaces {
+            let wanted = JoinAddressesInput { addresses: parsed.arguments.clone() };
+            let replaced = client.set_join_addresses(&wanted, &http::write_options(parsed)).await;
+            replaced.context("Error replacing the addresses")?
+        } else {
+            let read = client.join_addresses(&http::query_options(parsed)).await;
+            read.context("Error reading the addresses")?
+        };
+        output::print(parsed, console, &current, |console| {
+            if replaces {
+                console.println(
+                    "Replaced the addresses. Running agents learn them; existing join tokens keep their own",
+                );
+            } else {
+                for address in &current.addresses {
+                    console.println(address);
+                }
+            }
+        })
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::testing::mock_agent::{MockAgent, MockResponse};
+
+    const ID: &str = "11111111-1111-1111-1111-111111111111";
+
+    #[test]
+    fn the_founding_token_is_listed_as_lasting_and_its_revocation_names_the_next_step() {
+        let listed = format!(
+            r#"[{{"ID":"{ID}","Role":"server","Lasting":true,"NeverExpires":true,"Founding":true}}]"#
+        );
+        let mock = MockAgent::tcp(move |_| MockResponse::ok(listed.as_str()));
+        let (_, table) = mock.run("join-token list", "");
+        let row = Vec::from_iter(table.lines().nth(1).unwrap().split_whitespace());
+        assert_eq!(row, [ID, "server", "any", "any", "never", "yes"]);
+        for (id, is_founding) in [(ID.to_owned(), true), (ID.replace('1', "2"), false)] {
+            let (status, output) = mock.run("join-token revoke", &id);
+            assert_eq!((status, output.contains("client.token")), (0, is_founding), "{output}");
+        }
+    }
+
+    #[test]
+    fn addresses_are_replaced_only_by_arguments_or_clear() {
+        let mock = MockAgent::tcp(|_| MockResponse::ok(r#"{"Addresses":["a","b"]}"#));
+        assert_eq!(mock.run("join-token addresses", ""), (0, "a\nb\n".to_owned()));
+        assert!(mock.request_lines()[0].starts_with("GET /v1/operator/join-addresses"));
+        for (arguments, body) in
+            [("a b", r#"{"Addresses":["a","b"]}"#), ("-clear", r#"{"Addresses":[]}"#)]
+        {
+            assert_eq!(mock.run("join-token addresses", arguments).0, 0);
+            assert_eq!(mock.requests()[0].body, body.as_bytes());
+        }
+        assert_eq!(mock.run("join-token addresses", "-clear a").0, 1);
+        assert!(mock.requests().is_empty());
+    }
 }

@@ -149,6 +149,7 @@ fn requests(method: &str, path: &str) -> Option<Vec<(Kind, Request)>> {
             | "/v1/acl/binding-rules"
             | "/v1/acl/templated-policies"
             | "/v1/operator/authority"
+            | "/v1/operator/join-addresses"
             | "/v1/operator/join-tokens",
         ) => vec![get(path)],
         (_, "/v1/acl/token/" | "/v1/acl/policy/" | "/v1/acl/role/") => {
@@ -203,6 +204,7 @@ fn requests(method: &str, path: &str) -> Option<Vec<(Kind, Request)>> {
             | "/v1/operator/authority/token/admin"
             | "/v1/operator/join-token",
         ) => vec![put(path, "{}")],
+        ("PUT", "/v1/operator/join-addresses") => vec![put(path, r#"{"Addresses":[]}"#)],
         ("PUT", "/v1/operator/authority/token/replication/") => {
             vec![put(&format!("{path}dc2"), "")]
         }

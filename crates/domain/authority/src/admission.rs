@@ -172,7 +172,7 @@ pub fn join(
     if let Some(node) = same_key.clone().filter(|it| it.join_token == id) {
         return Ok(Admission { node, new_datacenter, change: None });
     }
-    if token.expires_ms <= context.now_ms {
+    if token.is_expired(context.now_ms) {
         return Err(Refusal::Expired);
     }
     if token.uses_left == Some(0) {
@@ -303,10 +303,11 @@ pub fn found(authority: &Authority, cluster: &ClusterSettings, server: &Enrollme
     change
 }
 
-/// Gives a cluster a new first management token, and adds that to a change.
+/// Gives a cluster a new first management token, and adds that to a change. An admin token that it awaits never comes.
 pub fn replace_first_token(cluster: &mut ClusterSettings, change: &mut TrustChange, now_ms: u64) {
     let before = TrustRow::Cluster(cluster.clone());
     cluster.management_token = new_secret();
+    cluster.admin_token_hash = model::Text::default();
     change.put(Some(before), TrustRow::Cluster(cluster.clone()));
     let description = model::BOOTSTRAP_TOKEN_NAME.to_owned();
     change.new_tokens.push(management_token(&cluster.management_token, description, now_ms));

@@ -46,6 +46,9 @@ pub struct Identity {
     /// Whether the servers have said that it is revoked. It then never applies again, even if they forget that.
     #[serde(default, skip_serializing_if = "model::is_default")]
     pub is_revoked: bool,
+    /// Whether the last join token in a server's settings was a lasting one, whose absence is then a fault.
+    #[serde(default, skip_serializing_if = "model::is_default")]
+    pub has_lasting_token: bool,
 }
 
 impl Identity {

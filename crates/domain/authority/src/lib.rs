@@ -3,6 +3,8 @@
 //!
 //! It opens no connection and reads no clock. `docs/internals/authority.md` explains the design.
 
+pub mod addresses;
+pub mod admin_token;
 pub mod admission;
 pub mod application;
 mod barred;
@@ -12,9 +14,11 @@ mod earlier;
 pub mod gossip_keys;
 pub mod join_token;
 mod key;
+pub mod own_token;
 pub mod renewal;
 pub mod revocation;
 pub mod roots;
+pub mod secrets;
 pub mod spiffe;
 pub mod start;
 #[cfg(test)]

@@ -20,7 +20,7 @@ pub use self::messages::{
 };
 use crate::certificates::BACKDATING;
 use crate::directory::{Credentials, Identity};
-use crate::{hash, roots};
+use crate::{addresses, hash, roots};
 
 /// The first and the longest pause after a request to the servers, and after a failed write.
 const PAUSE_MIN: Duration = Duration::from_secs(1);
@@ -178,6 +178,7 @@ impl Renewal {
         self.follow(seen);
         if !self.identity().is_revoked {
             self.remember_servers(seen.servers);
+            self.remember_addresses(seen);
             if self.identity().founding.is_some() {
                 asked.extend(self.found(seen));
             } else if !self.agent.is_server || self.signs() {
@@ -218,6 +219,13 @@ impl Renewal {
                 }
             }
             Event::Answered(answer) => self.take_answer(answer, uptime),
+        }
+    }
+
+    /// Records whether the join token in this server's settings is a lasting one.
+    pub fn record_token(&mut self, is_lasting: bool) {
+        if self.identity().has_lasting_token != is_lasting {
+            self.change().has_lasting_token = is_lasting;
         }
     }
 
@@ -298,6 +306,27 @@ impl Renewal {
         }
     }
 
+    /// Takes the addresses that the cluster gives out from a server's state.
+    fn remember_addresses(&mut self, seen: &Observed<'_>) {
+        let Some(stored) = seen.state.and_then(|state| state.cluster) else { return };
+        let Some(member) = &self.identity().membership else { return };
+        if member.cluster.addresses != stored.addresses
+            && let Some(member) = &mut self.change().membership
+        {
+            member.cluster.addresses.clone_from(&stored.addresses);
+        }
+    }
+
+    /// Returns whether the servers announce addresses, but none of them those of this client agent. One may lag.
+    fn lacks_addresses(&self, seen: &Observed<'_>) -> bool {
+        let Some(member) = &self.identity().membership else { return false };
+        if self.agent.is_server || seen.servers.iter().all(|server| server.addresses.is_none()) {
+            return false;
+        }
+        let own = addresses::tag(&member.cluster.addresses);
+        own.is_none() || seen.servers.iter().all(|server| server.addresses != own)
+    }
+
     /// Ends the founding of a datacenter when its log has this server's row.
     fn found(&mut self, seen: &Observed<'_>) -> Option<Step> {
         let row = seen.state?.enrollment?;
@@ -346,6 +375,7 @@ impl Renewal {
         let is_needed = self.joins_next
             || self.is_cut_off(seen)
             || self.is_behind(seen)
+            || self.lacks_addresses(seen)
             || self.is_due(seen.now_ms)
             || self.has_unknown_token()
             || self.has_replaced_token(seen);

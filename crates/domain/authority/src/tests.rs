@@ -146,6 +146,7 @@ fn a_damaged_join_token_is_told_from_a_wrong_one() {
         server_name: "server.dc1.consul".to_owned(),
         servers: vec!["10.0.0.1:8300".to_owned()],
         role: JoinRole::Server,
+        lasting: None,
     };
     let text = token.encode();
     for around in [

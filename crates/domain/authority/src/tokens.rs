@@ -99,6 +99,15 @@ pub fn expiring(token: &AclToken, expires_ms: Option<u64>) -> AclToken {
     token
 }
 
+/// Returns a token with the rights of another, and with its own secret and accessor.
+pub(crate) fn with_secret(token: &AclToken, secret: &TokenId) -> AclToken {
+    let mut token = AclToken { id: secret.0.clone(), ..token.clone() };
+    if let Some(details) = &mut token.details {
+        details.accessor = new_uuid();
+    }
+    token
+}
+
 fn replication_token(secret: &TokenId, datacenter: &str, now_ms: u64) -> AclToken {
     management_token(secret, format!("Replication to datacenter {datacenter}"), now_ms)
 }

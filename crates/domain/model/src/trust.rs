@@ -130,9 +130,14 @@ pub struct ClusterSettings {
     /// A copy of the settings of the servers' backup, from which a rebuild learns them. Only servers get it.
     #[serde(default, skip_serializing_if = "crate::is_default")]
     pub backup: Option<Box<crate::backup::Settings>>,
-    /// The hosts in the founder's `retry_join`, which join tokens have unless they name others.
+    /// Where agents look for the servers: hosts, which may have a port, and provider strings. Join tokens have them unless
+    /// they name others.
     #[serde(default, skip_serializing_if = "crate::is_default")]
     pub addresses: Vec<String>,
+    /// The SHA-256 hash of the secret that is to replace the first management token when a request presents it; empty for
+    /// none. No agent gets it.
+    #[serde(default, skip_serializing_if = "crate::is_default")]
+    pub admin_token_hash: Text,
 }
 
 /// What a join token admits.
@@ -167,10 +172,31 @@ pub struct JoinToken {
     pub role: JoinRole,
     /// The only node name that it admits; empty for any.
     pub node: String,
-    /// When it expires, in milliseconds since 1970.
+    /// When it expires, in milliseconds since 1970, or [`Self::NEVER_MS`].
     pub expires_ms: u64,
     /// How many more agents it admits; `None` for any number.
     pub uses_left: Option<u32>,
+    /// Whether machines keep it in their settings, so that a whole fleet may depend on it.
+    #[serde(default, skip_serializing_if = "crate::is_default")]
+    pub is_lasting: bool,
+    /// Whether it has founded the cluster. Its text then has the key of the first root.
+    #[serde(default, skip_serializing_if = "crate::is_default")]
+    pub is_founding: bool,
+}
+
+impl JoinToken {
+    /// The expiration time of a token without one. It is the start of the year 9999, so it can be shown as any other.
+    pub const NEVER_MS: u64 = 253_370_764_800_000;
+
+    /// Returns the record of a lasting token without a limit of time or uses.
+    pub fn lasting(id: Uuid, role: JoinRole) -> Self {
+        Self { id, role, expires_ms: Self::NEVER_MS, is_lasting: true, ..Self::default() }
+    }
+
+    /// Returns whether it has expired at this time, in milliseconds since 1970.
+    pub fn is_expired(&self, now_ms: u64) -> bool {
+        self.expires_ms <= now_ms
+    }
 }
 
 /// A node that has joined with a token.
@@ -264,6 +290,17 @@ impl TrustRow {
         }
     }
 
+    /// Returns whether it has a field that has come with lasting join tokens.
+    pub fn needs_lasting_tokens(&self) -> bool {
+        match self {
+            Self::Cluster(cluster) => !cluster.admin_token_hash.is_empty(),
+            Self::JoinToken(token) => token.is_lasting,
+            Self::Authority(_) | Self::Node(_) | Self::Revoked(_) | Self::BarredGossipKey(_) => {
+                false
+            }
+        }
+    }
+
     /// Returns a copy without keys and tokens.
     #[must_use]
     pub fn without_secrets(&self) -> Self {
@@ -320,6 +357,12 @@ impl TrustChange {
     pub fn put(&mut self, before: Option<TrustRow>, after: TrustRow) {
         let (name, before) = (after.name(), before.map(Arc::new));
         self.rows.push(TrustUpdate { name, before, after: Some(Arc::new(after)) });
+    }
+
+    /// Returns whether it writes or expects a row that [needs lasting join tokens](TrustRow::needs_lasting_tokens).
+    pub fn needs_lasting_tokens(&self) -> bool {
+        let mut rows = self.rows.iter().flat_map(|row| row.before.iter().chain(&row.after));
+        rows.any(|row| row.needs_lasting_tokens())
     }
 
     /// Adds the deletion of a row.

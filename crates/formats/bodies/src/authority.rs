@@ -1,4 +1,4 @@
-//! `/v1/operator/authority` and `/v1/operator/join-token`.
+//! `/v1/operator/authority`, `/v1/operator/join-token` and `/v1/operator/join-addresses`.
 
 use data_encoding::{BASE64, HEXLOWER};
 use model::trust::{self, Enrollment, JoinRole, KeyLaggards, KeyReplacement, Root, TrustStatus};
@@ -184,6 +184,34 @@ pub struct JoinTokenInput {
     pub uses: Option<u64>,
     /// The addresses at which those agents reach the servers.
     pub addresses: Vec<String>,
+    /// Whether machines are to keep it. It then has no limit of time or uses, unless the request names one.
+    #[serde(skip_serializing_if = "is_default")]
+    pub lasting: bool,
+}
+
+/// The request that replaces the addresses which the cluster gives out.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(rename_all = "PascalCase", deny_unknown_fields)]
+pub struct JoinAddressesInput {
+    /// The new ones. The field is required, because an empty list removes all.
+    pub addresses: Vec<String>,
+}
+
+/// The addresses that the cluster gives to its agents and to new join tokens.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(rename_all = "PascalCase", default)]
+#[non_exhaustive]
+pub struct JoinAddresses {
+    /// Hosts, which may have the servers' port, and provider strings.
+    pub addresses: Vec<String>,
+}
+
+impl From<Vec<String>> for JoinAddresses {
+    fn from(addresses: Vec<String>) -> Self {
+        Self { addresses }
+    }
 }
 
 /// A join token, without its secret.
@@ -207,6 +235,15 @@ pub struct JoinToken {
     pub expiration_time: String,
     /// How many more agents it admits; `None` for any number.
     pub uses_left: Option<u64>,
+    /// Whether machines keep it in their settings.
+    #[serde(skip_serializing_if = "is_default")]
+    pub lasting: bool,
+    /// Whether it has no limit of time. Its expiration time is then in the year 9999.
+    #[serde(skip_serializing_if = "is_default")]
+    pub never_expires: bool,
+    /// Whether it is the server's token of `consul setup secrets`, which has the key of the first root.
+    #[serde(skip_serializing_if = "is_default")]
+    pub founding: bool,
 }
 
 impl From<&trust::JoinToken> for JoinToken {
@@ -222,6 +259,9 @@ impl From<&trust::JoinToken> for JoinToken {
             node: token.node.clone(),
             expiration_time: time(token.expires_ms),
             uses_left: token.uses_left.map(u64::from),
+            lasting: token.is_lasting,
+            never_expires: token.expires_ms == trust::JoinToken::NEVER_MS,
+            founding: token.is_founding,
         }
     }
 }

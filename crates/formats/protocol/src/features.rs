@@ -34,6 +34,10 @@ pub enum Feature {
     PreviewedUndo,
     /// A revocation can keep the node's join token, which it otherwise ends.
     KeptJoinTokens,
+    /// Join tokens can be lasting, and a cluster that one has founded awaits its admin token.
+    LastingJoinTokens,
+    /// An operator can read and replace the addresses that the cluster gives out.
+    JoinAddresses,
     /// The stored rules of autopilot can leave the cleanup a default.
     DefaultCleanup,
     /// The log records that the stores in the servers' configurations count for nothing.
@@ -66,6 +70,8 @@ impl Feature {
             | Self::GossipKeyProof => FeatureLevel::Eight,
             Self::LivingSessions
             | Self::KeptJoinTokens
+            | Self::LastingJoinTokens
+            | Self::JoinAddresses
             | Self::DefaultCleanup
             | Self::IgnoredStores
             | Self::ClosedStores
@@ -109,6 +115,9 @@ impl Leveled for Command {
                 Feature::ClosedStores.level()
             }
             Self::BackupRows(rows) if !rows.has_only_sentences() => Feature::ProblemValues.level(),
+            Self::Trust(change) if change.needs_lasting_tokens() => {
+                Feature::LastingJoinTokens.level()
+            }
             Self::History(op) => match &**op {
                 HistoryOp::UndoRestore(undo) if undo.terms.locks.is_some() => {
                     Feature::LivingSessions.level()
@@ -127,6 +136,20 @@ impl Leveled for Command {
     }
 }
 
+impl Leveled for TrustRequest {
+    fn level(&self) -> FeatureLevel {
+        match self {
+            Self::RevokeNodeOnly(_) => Feature::KeptJoinTokens.level(),
+            Self::CreateJoinToken(wanted) if wanted.is_lasting => {
+                Feature::LastingJoinTokens.level()
+            }
+            Self::RevokeNodeAndToken(_) => Feature::LastingJoinTokens.level(),
+            Self::JoinAddresses | Self::SetJoinAddresses(_) => Feature::JoinAddresses.level(),
+            _ => FeatureLevel::PREVIOUS,
+        }
+    }
+}
+
 impl Leveled for Request {
     fn level(&self) -> FeatureLevel {
         match self {
@@ -134,11 +157,7 @@ impl Leveled for Request {
             Self::Operate(Operation::Undo(undo), _) if undo.fingerprint.is_some() => {
                 Feature::PreviewedUndo.level()
             }
-            Self::Operate(Operation::Trust(request), _)
-                if matches!(**request, TrustRequest::RevokeNodeOnly(_)) =>
-            {
-                Feature::KeptJoinTokens.level()
-            }
+            Self::Operate(Operation::Trust(request), _) => request.level(),
             Self::Operate(Operation::Capacity | Operation::Top(_), _)
             | Self::Read(ReadRequest::KvUsage(_), _) => Feature::Capacity.level(),
             Self::Operate(..) | Self::Read(..) | Self::Ping => FeatureLevel::PREVIOUS,

@@ -2,10 +2,12 @@
 //!
 //! The identity has the change that puts the authority and this server into the state. The server proposes it once it leads.
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use authority::directory::Identity;
+use authority::join_token::Invitation;
+use authority::secrets::{self, Founded};
 use authority::tokens::datacenter_of;
-use authority::{admission, gossip_keys, revocation, roots};
+use authority::{addresses, admission, gossip_keys, revocation, roots};
 use identity::{issue_own, now_ms};
 use model::Secret;
 use model::trust::{Authority, ClusterSettings, Enrollment, Membership, TrustChange};
@@ -13,8 +15,8 @@ use server::{Rebuilt, TrustTable};
 
 use crate::applicant::Applicant;
 
-/// The most addresses that a cluster records.
-const ADDRESSES_MAX: usize = 16;
+/// The domain of settings that name none.
+const DOMAIN_DEFAULT: &str = "consul.";
 
 /// The datacenter that a first server begins.
 struct Datacenter {
@@ -27,6 +29,36 @@ struct Datacenter {
 /// Makes this server the first of a cluster with a new authority.
 pub(crate) fn of_new_cluster(applicant: &Applicant<'_>) -> Result<()> {
     found(applicant, new_datacenter(applicant, None)?, Identity::default())
+}
+
+/// Like [`of_new_cluster`], with the server's token of `consul setup secrets`.
+///
+/// The gossip key is new even if `encrypt` has one, or the agents of an earlier founding would join this pool.
+pub(crate) fn of_secrets(applicant: &Applicant<'_>, token: &Invitation) -> Result<()> {
+    let settings = applicant.settings;
+    let port = settings.network.rpc_advertise.port();
+    let Founded { authority, cluster, server, change } =
+        secrets::found(token, enrollment(applicant), port, Secret(new_gossip_key().into()))?;
+    // The agent would refuse to start with the identity.
+    ensure!(
+        !settings.identity.has_datacenter || settings.node.datacenter == cluster.datacenter,
+        "the join token is for the datacenter {:?}, but this server is configured with {:?}; correct one of them",
+        cluster.datacenter,
+        settings.node.datacenter
+    );
+    ensure!(
+        settings.dns.domain == DOMAIN_DEFAULT || settings.dns.domain == cluster.domain,
+        "the join token is for the domain {:?}, but this server is configured with {:?}; correct one of them",
+        cluster.domain,
+        settings.dns.domain
+    );
+    let origin = Identity {
+        contacts: token.servers.clone(),
+        has_lasting_token: true,
+        ..Identity::default()
+    };
+    let datacenter = Datacenter { authority, cluster, revoked_gossip_keys: Vec::new() };
+    save(applicant, datacenter, &server, change, origin)
 }
 
 /// Like [`of_new_cluster`], for a copy of the `original`.
@@ -112,7 +144,7 @@ fn new_datacenter(
         domain: settings.dns.domain.clone(),
         gossip_keys: vec![Secret(gossip_key(applicant, original).into())],
         management_token: admission::new_secret(),
-        addresses: applicant.join_hosts().into_iter().take(ADDRESSES_MAX).collect(),
+        addresses: applicant.join_hosts().into_iter().take(addresses::COUNT_MAX).collect(),
         ..ClusterSettings::default()
     };
     let authority = roots::rotate(None, now_ms())?;
@@ -127,6 +159,10 @@ fn gossip_key(applicant: &Applicant<'_>, original: Option<&ClusterSettings>) -> 
     {
         return configured.as_base64().to_owned();
     }
+    new_gossip_key()
+}
+
+fn new_gossip_key() -> String {
     gossip::keyring::encode_key(&rand::random::<[u8; 32]>())
 }
 

@@ -1,25 +1,41 @@
 //! Asks servers for a certificate.
 
+use std::net::SocketAddr;
+
+use agent::join::SystemResolver;
 use authority::PrivateKey;
 use authority::certificates::role_name;
-use authority::directory::Identity;
+use authority::directory::{Directory, Identity};
 use authority::renewal::Grant;
 use config::Settings;
-use futures::StreamExt as _;
 use model::trust::{Application, Credential, Roots};
 use model::{Text, TokenId};
-use rpc::enrollment::{Expected, Failure, Issuer};
+use rpc::enrollment::{Connection, Expected, Failure, Issuer};
 use tls::Tls;
 
 use super::contacts::Contacts;
+use super::search::{Attempt, Search};
 use super::{now_ms, wanted_names};
 
-/// How many servers are tried at a time, so that a silent one delays nothing.
-const CONNECTING_MAX: usize = 2;
+/// The most causes that a failure names. A provider may find thousands of machines.
+pub(super) const CAUSES_MAX: usize = 16;
+
+/// Why an application has brought nothing.
+struct Failed {
+    failure: Failure,
+    /// The servers of other authorities, unless one of the expected cluster has answered too.
+    strangers: Vec<SocketAddr>,
+}
+
+impl From<Failure> for Failed {
+    fn from(failure: Failure) -> Self {
+        Self { failure, strangers: Vec::new() }
+    }
+}
 
 /// Sends an application to the first of the servers that answers, is as expected and has none of the revoked keys.
 ///
-/// The failure is [`Failure::Untrusted`] only if all of them are.
+/// `addresses` are those of [`Contacts::servers`]. The failure is [`Failure::Untrusted`] only if all servers are.
 pub async fn apply(
     addresses: &[String],
     (expected, revoked): (Expected<'_>, &[Text]),
@@ -27,6 +43,17 @@ pub async fn apply(
     key: &PrivateKey,
     settings: &Settings,
 ) -> Result<Grant, Failure> {
+    let answer = ask(addresses, (expected, revoked), (credential, gossip_keys), key, settings);
+    Box::pin(answer).await.map_err(|failed| failed.failure)
+}
+
+async fn ask(
+    addresses: &[String],
+    (expected, revoked): (Expected<'_>, &[Text]),
+    (credential, gossip_keys): (Credential, String),
+    key: &PrivateKey,
+    settings: &Settings,
+) -> Result<Grant, Failed> {
     let application = Application {
         node: settings.node.name.clone(),
         is_server: settings.server.enabled,
@@ -37,30 +64,43 @@ pub async fn apply(
     };
     let signed = authority::application::sign(&application, key)
         .map_err(|error| Failure::Refused(error.to_string()))?;
-    let opening = Vec::from_iter(
-        addresses
-            .iter()
-            .map(|address| async move { (address, Issuer::open(address, expected).await) }),
-    );
-    let mut connections = futures::stream::iter(opening).buffer_unordered(CONNECTING_MAX);
-    let mut causes = Vec::new();
+    let mut search =
+        Search::new(addresses, settings.network.ports.server, expected, &SystemResolver);
+    let (mut causes, mut strangers) = (Vec::new(), Vec::new());
     let mut are_untrusted = !addresses.is_empty();
-    while let Some((address, opened)) = connections.next().await {
-        let outcome = match opened {
+    let mut has_reached_cluster = false;
+    while let Some(attempt) = search.next_attempt().await {
+        let (address, opened) = match attempt {
+            Attempt::Connected(address, opened) => (address, opened),
+            Attempt::NotFound(cause) => {
+                are_untrusted = false;
+                causes.push(cause);
+                continue;
+            }
+        };
+        let outcome = match opened.map(|issuer| *issuer) {
             Ok(Issuer::Own(connection)) if connection.has_key_of(revoked) => {
                 Err(Failure::Untrusted("it is revoked".to_owned()))
             }
-            Ok(Issuer::Own(connection)) => connection.apply(&signed).await.map(Grant::from),
+            Ok(Issuer::Own(connection)) => {
+                has_reached_cluster = true;
+                connection.apply(&signed).await.map(Grant::from)
+            }
             Ok(Issuer::Hashicorp(stream)) => {
                 let place = (&*settings.node.datacenter, &*settings.dns.domain);
                 let issued = Box::pin(netrpc::certificate(stream, &application, place, key)).await;
                 issued.map(|(chain, roots)| Grant { chain, roots, ..Grant::default() })
             }
-            Err(failure) => Err(failure),
+            Err(failure) => {
+                if matches!(failure, Failure::Untrusted(_)) {
+                    strangers.push(address);
+                }
+                Err(failure)
+            }
         };
         let cause = match outcome {
             Ok(_) | Err(Failure::Refused(_) | Failure::Revoked | Failure::UnknownNode) => {
-                return outcome;
+                return outcome.map_err(Failed::from);
             }
             Err(Failure::Untrusted(cause)) => cause,
             Err(Failure::Unavailable(cause)) => {
@@ -70,9 +110,17 @@ pub async fn apply(
         };
         causes.push(format!("{address}: {cause}"));
     }
+    if has_reached_cluster {
+        strangers.clear();
+    }
+    // In one order, since callers report a failure again when its text changes.
+    causes.sort();
+    causes.truncate(CAUSES_MAX);
     let causes =
         if causes.is_empty() { "no server is known".to_owned() } else { causes.join("; ") };
-    Err(if are_untrusted { Failure::Untrusted(causes) } else { Failure::Unavailable(causes) })
+    let failure =
+        if are_untrusted { Failure::Untrusted(causes) } else { Failure::Unavailable(causes) };
+    Err(Failed { failure, strangers })
 }
 
 /// Returns the hashes of the trusted roots.
@@ -135,26 +183,51 @@ pub(super) async fn renew(
     let name = &role_name("server", &member.cluster.datacenter, &member.cluster.domain);
     let contacts = Contacts::of(identity, settings).await;
     let expected = Expected::Roots { hashes, name, now_ms: now_ms(), is_foreign: false };
-    let ask = async |servers: &[String]| {
-        apply(
-            servers,
-            (expected, &identity.revoked_servers),
-            (credential.clone(), gossip_keys.clone()),
-            key,
-            settings,
-        )
-        .await
-    };
-    let answer = ask(contacts.servers()).await;
-    if !member.is_server || !matches!(answer, Err(Failure::Unavailable(_))) {
-        return answer;
+    let trusted = (expected, &identity.revoked_servers[..]);
+    let proof = (credential, gossip_keys);
+    let Failed { failure, strangers } =
+        match Box::pin(ask(contacts.servers(), trusted, proof.clone(), key, settings)).await {
+            Ok(grant) => return Ok(grant),
+            Err(failed) => failed,
+        };
+    if member.is_server && matches!(failure, Failure::Unavailable(_)) {
+        // A server may be the only one. It asks itself last, since the others may know more, such as that it is revoked.
+        let network = &settings.network;
+        let own = if network.bind_addr.is_unspecified() {
+            network.rpc_advertise
+        } else {
+            SocketAddr::new(network.bind_addr, network.ports.server)
+        };
+        if let Ok(grant) = apply(&[own.to_string()], trusted, proof, key, settings).await {
+            return Ok(grant);
+        }
     }
-    // A server may be the only one. It asks itself last, since the others may know more, such as that it is revoked.
-    let network = &settings.network;
-    let own = if network.bind_addr.is_unspecified() {
-        network.rpc_advertise
-    } else {
-        std::net::SocketAddr::new(network.bind_addr, network.ports.server)
-    };
-    ask(&[own.to_string()]).await.or(answer)
+    if Box::pin(has_same_origin(&strangers, &identity.roots, name)).await {
+        return Err(Failure::Untrusted(founded_anew(settings)));
+    }
+    Err(failure)
+}
+
+/// Returns whether one of these servers, which the agent doesn't trust, has an authority that began with the agent's first root.
+async fn has_same_origin(strangers: &[SocketAddr], roots: &Roots, name: &str) -> bool {
+    let Some(first) = roots.all.first() else { return false };
+    let hashes = &[authority::hash(&first.certificate)];
+    let expected = Expected::Roots { hashes, name, now_ms: now_ms(), is_foreign: false };
+    for address in strangers {
+        if Connection::open(&address.to_string(), expected).await.is_ok() {
+            return true;
+        }
+    }
+    false
+}
+
+/// Says why the agent stays away from servers with the [same origin](has_same_origin).
+fn founded_anew(settings: &Settings) -> String {
+    let directory = Directory::of(&settings.node.data_dir.clone().unwrap_or_default());
+    format!(
+        "the servers in reach have a cluster that was founded anew from the same secrets, or rebuilt from before a rotation of \
+         the authority. This agent stays with its own cluster, and keeps its copies. Recover that one from its backup; or, to \
+         join the other, stop the agent and remove {}",
+        directory.to_discard(settings.server.enabled).display()
+    )
 }

@@ -7,13 +7,13 @@ use std::time::Duration;
 
 use agent::SharedToken;
 use anyhow::Result;
-use authority::PrivateKey;
 use authority::directory::{Credentials, Directory, Identity};
-use authority::join_token::Invitation;
+use authority::own_token::Reading;
 use authority::renewal::{
     Agent, Denial, Event, Grant, Observed, Peer, Problem, Proof, Renewal, ServerState, Step,
     clock_problem,
 };
+use authority::{PrivateKey, addresses};
 use config::Settings;
 use gossip::{Gossip, Member, Status};
 use locks::watch;
@@ -28,8 +28,10 @@ use tls::Tls;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
+use super::address_check::AddressCheck;
 use super::gossip_keys::Stage;
 use super::rejoin::Rejoin;
+use super::token_check::TokenCheck;
 use super::tokens::Replacements;
 use super::{admin_file, apply, gossip_keys, join_token, now_ms, revocations, wanted_names};
 
@@ -104,6 +106,10 @@ pub struct Keeper {
     problems: watch::Sender<Vec<String>>,
     revocation: revocations::Notice,
     rejoin: Rejoin,
+    /// On a server, the checks of what a new machine needs to join.
+    checks: Option<(TokenCheck, AddressCheck)>,
+    /// The fingerprint of the cluster's addresses that a server announces.
+    addresses_tag: Option<String>,
     tasks: JoinSet<Done>,
     /// The node's token and the replication token in use, and their predecessors.
     tokens: [Option<TokenId>; 2],
@@ -167,7 +173,14 @@ impl Keeper {
             certificate_ttl: settings.identity.certificate_ttl,
         };
         let Parts { lan, wan, cluster, server, agent_token, .. } = parts;
+        let checks = server.clone().map(|server| {
+            let port = settings.network.rpc_advertise.port();
+            let token = TokenCheck::new(Arc::clone(&settings), lan.clone(), server);
+            (token, AddressCheck::new(lan.clone(), port))
+        });
         Ok(Some(Self {
+            checks,
+            addresses_tag: None,
             rejoin: Rejoin::new(Arc::clone(&settings), lan.clone(), wan.clone(), server.clone()),
             context: Arc::new(Context { data_dir, directory, key, settings, agent_token, cluster }),
             tokens: tokens_of(&credentials.identity),
@@ -205,6 +218,7 @@ impl Keeper {
             if self.renewal.identity().membership.is_some() {
                 self.stage = gossip_keys::announce(&self.lan, self.server.is_some(), &servers);
             }
+            self.check_joining();
             for step in self.decide(&servers) {
                 self.start(step, &servers);
             }
@@ -244,6 +258,24 @@ impl Keeper {
             revocations::enforce(&self.tls, &barred, &table);
             self.barred = barred;
         }
+    }
+
+    /// Lets a server announce the cluster's addresses, and what would keep a new machine from joining.
+    fn check_joining(&mut self) {
+        let identity = self.renewal.identity();
+        let (Some(server), Some((token_check, address_check)), Some(member)) =
+            (&self.server, &mut self.checks, &identity.membership)
+        else {
+            return;
+        };
+        let tag = addresses::tag(&member.cluster.addresses);
+        if tag != self.addresses_tag {
+            self.lan.pin_tag(addresses::TAG, tag.as_deref());
+            self.addresses_tag = tag;
+        }
+        address_check.tick(&self.table.0, server.status().is_leader);
+        let is_lasting = token_check.tick(identity.has_lasting_token);
+        self.renewal.record_token(is_lasting);
     }
 
     fn decide(&mut self, servers: &[Member]) -> Vec<Step> {
@@ -517,17 +549,13 @@ impl Context {
 
     /// Returns the secret of the join token as it is now.
     async fn join_token(&self) -> Result<Secret, Denial> {
-        let settings = Arc::clone(&self.settings);
-        let read = tokio::task::spawn_blocking(move || join_token::read(&settings)).await;
-        let text = match read.unwrap_or_else(|error| Err(error.into())) {
-            Ok(text) if !text.trim().is_empty() => text,
-            Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
-                return Err(Denial::Refused(format!("its join token is unreadable: {error}")));
+        let token = match join_token::current(&self.settings).await {
+            Reading::Token(token) => *token,
+            Reading::Missing => return Err(Denial::UnknownNode),
+            Reading::Unreadable(cause) => {
+                return Err(Denial::Refused(format!("its join token is unreadable: {cause}")));
             }
-            _ => return Err(Denial::UnknownNode),
         };
-        let token =
-            text.parse::<Invitation>().map_err(|error| Denial::Refused(error.to_string()))?;
         // Such a token is for the primary datacenter, and founds another.
         if matches!(token.role, JoinRole::Datacenter(_)) {
             return Err(Denial::UnknownNode);
@@ -560,6 +588,7 @@ fn peer(server: &Member) -> Option<Peer> {
         gossip_address: server.address.to_string(),
         roots: tag(RootsVersion::TAG).and_then(|text| RootsVersion::from_tag(text)),
         revoked_servers: tag(REVOKED_SERVERS_TAG).and_then(|text| text.parse().ok()).unwrap_or(0),
+        addresses: tag(addresses::TAG).cloned(),
     })
 }
 

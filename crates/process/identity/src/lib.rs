@@ -3,6 +3,7 @@
 //! The crate `authority` decides, and this one observes and acts. `formation` gets the first certificate.
 //! Start with [`open`] and [`keeper`].
 
+mod address_check;
 mod admin_file;
 pub mod apply;
 pub mod contacts;
@@ -11,7 +12,9 @@ pub mod join_token;
 pub mod keeper;
 mod rejoin;
 pub mod revocations;
+mod search;
 pub mod secured;
+mod token_check;
 pub mod tokens;
 
 use std::collections::BTreeSet;

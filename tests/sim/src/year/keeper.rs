@@ -109,6 +109,7 @@ impl Keeper {
                     .get(REVOKED_SERVERS_TAG)
                     .map_or(Ok(0), |it| it.parse())
                     .ok()?,
+                addresses: it.tags.get(authority::addresses::TAG).cloned(),
             })
         };
         self.renewal.tick(&Observed {

@@ -13,7 +13,7 @@ use state::View;
 use tokio::time::{Duration, Instant};
 
 use super::privileges_cache::Scope;
-use super::{ROOT_IDS, Resolver, remote};
+use super::{ROOT_IDS, Resolver, admin_token, remote};
 use crate::leadership::route::{LeaderRequest, call_leader};
 use crate::local::LocalServer;
 use crate::metrics;
@@ -87,7 +87,7 @@ pub(super) async fn resolve(
         let scope = Scope { datacenter: Text::from(datacenter), default_policy };
         match find(view, token) {
             Some(row) => evaluate(resolver, view, row, &scope).await,
-            None => Box::pin(resolve_missing(resolver, hop, token, &scope)).await,
+            None => Box::pin(resolve_missing(resolver, hop, view, token, &scope)).await,
         }
     } else {
         Box::pin(resolve_in_secondary(resolver, hop, view, token)).await
@@ -158,10 +158,11 @@ pub(super) async fn evaluate(
     Ok(Resolved { permissions, ttl: acl.ttl, expires_in })
 }
 
-/// Resolves a token that this server of the ACL datacenter doesn't have.
+/// Resolves a token that is not in the view of this server of the ACL datacenter.
 async fn resolve_missing(
     resolver: &Resolver,
     hop: Hop,
+    view: &View,
     token: &Text,
     scope: &Scope,
 ) -> Result<Resolved, Error> {
@@ -172,11 +173,15 @@ async fn resolve_missing(
         let permissions = Permissions::limited(policy, acl.enforce_version_8);
         return Ok(Resolved::without_expiry(permissions, acl.ttl));
     }
+    if admin_token::is_awaited(view, token) {
+        admin_token::claim(resolver, hop, token).await?;
+        return resolve_again(resolver, hop, token, &scope.datacenter).await;
+    }
     if resolver.leadership.is_elected() && !resolver.leadership.leads() {
-        // A new leader creates the master token before it becomes ready.
+        // A new leader founds its cluster and creates the master token before it becomes ready.
         let ready = LeaderRequest::new(&resolver.leadership, Hop::Forwarded).target().await;
         ready.map_err(|_| Error::AclNotFound)?;
-        let view = resolver.local.state.view();
+        let view = resolver.view_for(token).await?;
         return evaluate(resolver, &view, find(&view, token).ok_or(Error::AclNotFound)?, scope)
             .await;
     }
@@ -228,7 +233,7 @@ async fn resolve_on_leader(resolver: &Resolver, hop: Hop, token: &Text) -> Resul
 }
 
 /// Asks the leader about a token. Fails with `unanswered` if no leader responds.
-async fn ask_leader(
+pub(super) async fn ask_leader(
     resolver: &Resolver,
     hop: Hop,
     token: &Text,

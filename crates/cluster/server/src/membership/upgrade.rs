@@ -128,6 +128,9 @@ pub(crate) async fn begin(local: &LocalServer, proposer: &Proposer, is_new: bool
         return;
     }
     let own = local.config.level;
+    // A founder may have stopped after its first entries. The previous level would refuse its rows for good.
+    let founding = local.config.trust.founding.as_ref();
+    let is_new = is_new || founding.is_some_and(|change| change.needs_lasting_tokens());
     let is_alike =
         || local.gossip.is_none() || other_servers(local).values().all(|it| it.level >= Some(own));
     let level = if is_new && is_alike() { own } else { FeatureLevel::PREVIOUS };

@@ -89,8 +89,12 @@ impl Core {
         let leadership = Arc::new(LeaderTracker::new(local.clone(), leader_known_for));
         let proposer = Arc::new(Proposer::new(local.clone(), leadership.clone()));
         let datacenters = Arc::new(Datacenters::new(local.clone()));
-        let resolver =
-            Arc::new(Resolver::new(local.clone(), leadership.clone(), datacenters.clone()));
+        let resolver = Arc::new(Resolver::new(
+            local.clone(),
+            leadership.clone(),
+            datacenters.clone(),
+            proposer.clone(),
+        ));
         let trust = Arc::new(Trust::new(
             local.clone(),
             leadership.clone(),

@@ -166,7 +166,7 @@ async fn read_local(
         metrics::QUERIES.increment(1);
         core.leadership.ensure_consistency(options.consistency).await?;
         let age = core.leadership.last_contact();
-        let view = core.local.state.view();
+        let view = core.resolver.view_for(&options.token).await?;
         check_phase(&core.local, |phase| gate::answers_read(phase, request))?;
         if acl::is_global_read(&core.acls, &view, request, &options.token) {
             drop(view);

@@ -73,7 +73,7 @@ async fn write_local(
         return Box::pin(acl::forward_write(acls, &command, options)).await;
     }
     let started = Instant::now();
-    let view = local.state.view();
+    let view = resolver.view_for(&options.token).await?;
     let permissions = resolver.authorize(&view, &options.token, command.token_check()).await?;
     if let Some(denial) = authorize(local, &view, &mut command, &permissions)? {
         return Ok(denial);

@@ -99,9 +99,8 @@ async fn step(trust: &Trust, knows_members: bool) -> Result<(), Error> {
         change.put(Some(TrustRow::Authority(stored.clone())), TrustRow::Authority(wanted));
     }
     update_settings(local, &table, &mut change);
-    for token in
-        table.join_tokens().filter(|it| it.expires_ms + EXPIRED_KEPT_MS < now_ms).take(EXPIRED_MAX)
-    {
+    let kept_since_ms = now_ms.saturating_sub(EXPIRED_KEPT_MS);
+    for token in table.join_tokens().filter(|it| it.is_expired(kept_since_ms)).take(EXPIRED_MAX) {
         change.delete(TrustRow::JoinToken(token.clone()));
     }
     // If another change comes first, the next step starts from that.

@@ -54,15 +54,42 @@ pub(super) fn revoke(
     Ok(())
 }
 
+/// What an operator has chosen for the join tokens that have admitted a revoked node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum TokenChoice {
+    /// Nothing. They end, unless one is lasting.
+    Unmade,
+    Keep,
+    Revoke,
+}
+
 /// Adds to a change the deletion of the join tokens that have admitted a name, since its machines may still have them.
-pub(super) fn delete_join_tokens(table: &TrustTable, name: &str, change: &mut TrustChange) {
+///
+/// A lasting token needs a choice: with it the machine can join again, and without it no other machine can.
+pub(super) fn settle_join_tokens(
+    table: &TrustTable,
+    name: &str,
+    choice: TokenChoice,
+    now_ms: u64,
+    change: &mut TrustChange,
+) -> Result<(), Error> {
+    if choice == TokenChoice::Keep {
+        return Ok(());
+    }
     let former = table.revoked().filter(|holder| holder.node.eq_ignore_ascii_case(name));
     let ids = BTreeSet::from_iter(former.chain(table.node(name)).map(|holder| holder.join_token));
-    for id in ids {
-        if let Some(row) = table.get(&TrustRow::join_token_name(id)) {
-            change.delete(TrustRow::clone(row));
+    for token in table.join_tokens().filter(|token| ids.contains(&token.id)) {
+        if choice == TokenChoice::Unmade && token.is_lasting && !token.is_expired(now_ms) {
+            return Err(Error::Invalid(format!(
+                "node {name:?} has joined with the lasting token {}, which other machines have too; nothing was revoked. Add \
+                 -keep-join-token, with which this machine can join again, or -revoke-join-token, after which all machines \
+                 need a new token",
+                token.id
+            )));
         }
+        change.delete(TrustRow::JoinToken(token.clone()));
     }
+    Ok(())
 }
 
 /// Keeps the bans of this server's pools current. Never returns.

@@ -2,6 +2,7 @@
 
 mod datacenters;
 mod departures;
+mod lasting;
 mod management;
 mod random;
 mod restores;

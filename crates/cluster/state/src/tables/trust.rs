@@ -139,6 +139,22 @@ impl TrustTable {
         change.rows.iter().all(|row| self.get(&row.name) == row.before.as_ref())
     }
 
+    /// Returns whether a row [needs lasting join tokens](TrustRow::needs_lasting_tokens).
+    pub fn needs_lasting_tokens(&self) -> bool {
+        self.iter().any(|row| row.needs_lasting_tokens())
+    }
+
+    /// Returns whether this secret is to replace the first management token.
+    pub fn awaits_admin_token(&self, secret: &[u8]) -> bool {
+        let Some(cluster) = self.cluster() else { return false };
+        if cluster.admin_token_hash.is_empty() {
+            return false;
+        }
+        let mut hasher = wire::sha256::Hasher::default();
+        hasher.update(secret);
+        hasher.finish()[..] == cluster.admin_token_hash[..]
+    }
+
     /// Returns the secrets of the tokens that this authority has issued.
     pub(crate) fn issued(&self) -> impl Iterator<Item = &TokenId> {
         let first = self.cluster().map(|cluster| &cluster.management_token);
@@ -167,7 +183,7 @@ impl View {
     /// Returns this state with the authority of a later one, as a rebuild at a point needs it.
     ///
     /// What that has retired stays so. An intruder may have made its new join tokens and its first management token, and
-    /// changed any token, so those are left out.
+    /// changed any token, so those are left out. The admin token that this state awaits is the operator's own, and stays.
     #[must_use]
     pub fn with_authority_of(&self, later: &Self) -> Self {
         let (own, later, mut state) = (self.state(), later.state(), self.state().clone());
@@ -182,6 +198,12 @@ impl View {
         }
         let new = later.trust.nodes().filter(|it| own.acls.get(&it.token.0).is_none());
         for token in new.filter_map(|it| later.acls.get(&it.token.0)) {
+            state.acls.insert(AclToken::clone(token));
+        }
+        if let Some(cluster) = later.trust.cluster()
+            && own.trust.awaits_admin_token(&cluster.management_token.0)
+            && let Some(token) = later.acls.get(&cluster.management_token.0)
+        {
             state.acls.insert(AclToken::clone(token));
         }
         Self::new(0, state)
@@ -233,6 +255,32 @@ pub(crate) fn barred_key_in(row: &TrustRow) -> Option<TrustRow> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// Returns a state with this first management token, which awaits the secret `awaited`, if any.
+    fn with_first_token(secret: &str, awaited: Option<&str>) -> View {
+        let mut cluster =
+            ClusterSettings { management_token: TokenId(secret.into()), ..Default::default() };
+        if let Some(awaited) = awaited {
+            let mut hasher = wire::sha256::Hasher::default();
+            hasher.update(awaited.as_bytes());
+            cluster.admin_token_hash = hasher.finish()[..].into();
+        }
+        let mut state = crate::state::State::default();
+        state.trust.insert(Arc::new(TrustRow::Cluster(cluster)));
+        state.acls.insert(AclToken { id: secret.into(), ..AclToken::default() });
+        View::new(0, state)
+    }
+
+    #[test]
+    fn a_rebuild_at_a_point_takes_a_later_first_token_only_if_it_was_awaited() {
+        let point = with_first_token("random", Some("admin"));
+        for (later, expected) in [("admin", &["admin"][..]), ("replaced", &[])] {
+            let rebuilt = point.with_authority_of(&with_first_token(later, None));
+            let secrets = Vec::from_iter(rebuilt.tokens().map(|token| token.id.to_string()));
+            assert_eq!(secrets, expected);
+            assert!(!rebuilt.trust().awaits_admin_token(b"admin"));
+        }
+    }
 
     #[test]
     fn a_barred_gossip_key_keeps_its_name_and_content() {

@@ -152,6 +152,7 @@ pub(super) fn invite_servers(
         node: String::new(),
         expires_ms,
         uses_left: Some(uses),
+        ..JoinToken::default()
     };
     founding.put(None, TrustRow::JoinToken(token));
     as_owner(dir, || Directory::of(dir).save(&identity)).context("Error saving the join token")?;

@@ -4,10 +4,9 @@ use std::time::Duration;
 
 use anyhow::{Result, bail};
 use client::Client;
-use serde_json::Value;
+use client::bodies::authority::GossipKeyReplacement;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{PATH, texts};
 use crate::console::Console;
 use crate::flags::Parsed;
 use crate::{http, output};
@@ -22,23 +21,21 @@ const POLL_TIMEOUT: Duration = Duration::from_secs(10);
 const NAMES_MAX: usize = 10;
 
 /// Returns a sentence on who lacks the new key. Names come from gossip, so their control characters are escaped.
-pub(super) fn waiting(status: &Value) -> String {
+pub(super) fn waiting(replacement: &GossipKeyReplacement) -> String {
     let mut parts = Vec::new();
-    for lacking in status["GossipKey"]["WaitsFor"].as_array().into_iter().flatten() {
-        let datacenter = lacking["Datacenter"].as_str().unwrap_or_default().escape_debug();
-        let members = texts(&lacking["Members"]);
-        let named = members.iter().take(NAMES_MAX).map(|it| it.escape_debug().to_string());
+    for lacking in &replacement.waits_for {
+        let datacenter = lacking.datacenter.escape_debug();
+        let named = lacking.members.iter().take(NAMES_MAX).map(|it| it.escape_debug().to_string());
         let named = Vec::from_iter(named);
-        let count = lacking["MemberCount"].as_u64().unwrap_or_default();
-        match count.saturating_sub(named.len() as u64) {
+        match lacking.member_count.saturating_sub(named.len() as u64) {
             _ if named.is_empty() => {}
             0 => parts.push(format!("{} in {datacenter}", named.join(", "))),
             more => parts.push(format!("{} and {more} more in {datacenter}", named.join(", "))),
         }
-        for store in texts(&lacking["Backups"]) {
+        for store in &lacking.backups {
             parts.push(format!("the backup of {datacenter} in {}", wording::printable(store)));
         }
-        if lacking["Unconfirmed"] == true {
+        if lacking.unconfirmed {
             parts.push(format!("the leader of datacenter {datacenter}"));
         }
     }
@@ -58,15 +55,17 @@ pub(super) async fn report(
 ) -> Result<bool> {
     let began = Instant::now();
     let mut outcome = "The state of the gossip key is unknown; see 'consul tls status'".to_owned();
+    let options = http::query_options(parsed);
     loop {
         // An election doesn't end the replacement.
-        let read = timeout(POLL_TIMEOUT, http::read_json::<Value>(client, parsed, PATH, None));
-        if let Ok(Ok(status)) = read.await {
-            if status["GossipKey"]["Replacing"] == false {
+        if let Ok(Ok(status)) = timeout(POLL_TIMEOUT, client.authority(&options)).await
+            && let Some(replacement) = status.gossip_key
+        {
+            if !replacement.replacing {
                 output::say(parsed, console, "Replaced the gossip key");
                 return Ok(true);
             }
-            outcome = format!("{}. It continues; see 'consul tls status'", waiting(&status));
+            outcome = format!("{}. It continues; see 'consul tls status'", waiting(&replacement));
         }
         if began.elapsed() >= wait.unwrap_or(WAIT_DEFAULT) {
             break;
@@ -88,13 +87,13 @@ mod tests {
 
     #[test]
     fn those_that_lack_the_key_are_named() {
-        let status = json!({"GossipKey": {"WaitsFor": [
+        let status = json!({"WaitsFor": [
             {"Datacenter": "dc1", "Members": ["s3", "a\nb"], "MemberCount": 2, "Backups": ["/b"]},
             {"Datacenter": "dc2", "Members": ["web"], "MemberCount": 300},
             {"Datacenter": "dc3", "Unconfirmed": true},
-        ]}});
+        ]});
         assert_eq!(
-            waiting(&status),
+            waiting(&serde_json::from_value(status).unwrap()),
             "The old gossip key stays while its replacement waits for s3, a\\nb in dc1; the backup of dc1 in /b; \
              web and 299 more in dc2; the leader of datacenter dc3"
         );

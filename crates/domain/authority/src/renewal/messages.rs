@@ -57,6 +57,8 @@ pub struct Peer {
     pub roots: Option<RootsVersion>,
     /// The number of revoked servers that it announces.
     pub revoked_servers: usize,
+    /// The [fingerprint](crate::addresses::tag) of the cluster's addresses that it announces.
+    pub addresses: Option<String>,
 }
 
 /// The rows that a server has applied, which may be outdated.

@@ -228,3 +228,32 @@ fn a_revoked_agent_never_applies_again() {
     rig.renewal = Renewal::new(rig.renewal.agent.clone(), read);
     assert_eq!((rig.after(5000).as_str(), rig.renewal.problem()), ("", Some(&Problem::Revoked)));
 }
+
+#[test]
+fn a_client_agent_renews_unless_a_server_announces_its_addresses() {
+    for (own, announced, renews) in [
+        ("old", ["new", "new"], true),
+        ("", ["new", ""], true),
+        ("new", ["new", "old"], false),
+        ("old", ["", ""], false),
+    ] {
+        let list = |name: &str| Vec::from_iter(name.split_whitespace().map(str::to_owned));
+        let mut rig = Rig::new(false);
+        rig.renewal.credentials.identity.membership.as_mut().unwrap().cluster.addresses = list(own);
+        let servers = announced
+            .map(|name| Peer { addresses: addresses::tag(&list(name)), ..Peer::default() });
+        let seen = Observed { now_ms: NOW, servers: &servers, ..Observed::default() };
+        let steps = rig.renewal.tick(&seen);
+        assert_eq!(steps.contains(&Step::Apply(Proof::Key)), renews, "{own:?}, {announced:?}");
+    }
+}
+
+#[test]
+fn a_server_saves_the_addresses_of_its_state() {
+    let mut rig = Rig::new(true);
+    let cluster =
+        ClusterSettings { addresses: vec!["new".to_owned()], ..ClusterSettings::default() };
+    let state = Some(ServerState { cluster: Some(&cluster), ..ServerState::default() });
+    assert_eq!(rig.seeing(1, &Observed { state, ..Observed::default() }), "use save");
+    assert_eq!(rig.renewal.identity().membership.as_ref().unwrap().cluster.addresses, ["new"]);
+}

@@ -23,6 +23,8 @@ pub enum TrustRequest {
     /// Deletes a join token. Returns [`TrustResponse::Status`].
     RevokeJoinToken(Uuid),
     /// Bars the node with this name, and deletes the join token that has admitted it. Returns [`TrustResponse::Status`].
+    ///
+    /// It is refused if that token is lasting.
     RevokeNode(String),
     /// Adds a root. Returns [`TrustResponse::Status`].
     Rotate,
@@ -43,6 +45,12 @@ pub enum TrustRequest {
     UseReplicationToken(TokenId),
     /// Like [`Self::RevokeNode`], but keeps the join token.
     RevokeNodeOnly(String),
+    /// Like [`Self::RevokeNode`], but deletes a lasting join token too.
+    RevokeNodeAndToken(String),
+    /// Returns [`TrustResponse::JoinAddresses`].
+    JoinAddresses,
+    /// Replaces the addresses that the cluster gives out. Returns [`TrustResponse::JoinAddresses`].
+    SetJoinAddresses(Vec<String>),
 }
 
 impl TrustRequest {
@@ -62,6 +70,8 @@ impl TrustRequest {
                 | Self::Export
                 | Self::GossipKeys(_)
                 | Self::UseReplicationToken(_)
+                | Self::JoinAddresses
+                | Self::SetJoinAddresses(_)
         )
     }
 }
@@ -87,6 +97,8 @@ pub enum TrustResponse {
     Token(TokenId),
     /// The request has succeeded.
     Done,
+    /// The [addresses](ClusterSettings::addresses) that the cluster gives out.
+    JoinAddresses(Vec<String>),
 }
 
 /// The response to [`TrustRequest::SignRequest`].
@@ -195,12 +207,20 @@ pub struct NewJoinToken {
     pub role: JoinRole,
     /// The only node name that it admits; empty for any.
     pub node: String,
-    /// Its lifetime.
+    /// Its lifetime. That of a lasting token may be [`Self::UNLIMITED`].
     pub ttl: Duration,
     /// How many agents it admits; `None` for any number.
     pub uses: Option<u32>,
     /// Names or addresses of servers that agents try first.
     pub addresses: Vec<String>,
+    /// Whether it is [lasting](JoinToken::is_lasting).
+    #[serde(default, skip_serializing_if = "crate::is_default")]
+    pub is_lasting: bool,
+}
+
+impl NewJoinToken {
+    /// The lifetime of a token that never expires.
+    pub const UNLIMITED: Duration = Duration::MAX;
 }
 
 /// The state of the authority, without secrets.

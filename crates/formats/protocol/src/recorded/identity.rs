@@ -94,6 +94,9 @@ pub(super) fn parts() -> Messages {
         TrustRequest::RevokeJoinToken(Uuid::nil()),
         TrustRequest::RevokeNode("n".to_owned()),
         TrustRequest::RevokeNodeOnly("n".to_owned()),
+        TrustRequest::RevokeNodeAndToken("n".to_owned()),
+        TrustRequest::JoinAddresses,
+        TrustRequest::SetJoinAddresses(vec!["a".to_owned()]),
         TrustRequest::Rotate,
         TrustRequest::Status,
         TrustRequest::Export,
@@ -121,6 +124,7 @@ pub(super) fn parts() -> Messages {
         }),
         TrustResponse::Token(TokenId::default()),
         TrustResponse::Done,
+        TrustResponse::JoinAddresses(vec!["a".to_owned()]),
     ];
     let credentials = [
         Credential::JoinToken(Secret::default()),
@@ -137,12 +141,15 @@ pub(super) fn parts() -> Messages {
     };
     let roles = [JoinRole::Client, JoinRole::Server, JoinRole::Datacenter("d".to_owned())];
     [
-        encoded(each_variant!(TrustRequest { Roots, Apply, CreateJoinToken, RevokeJoinToken, RevokeNode, RevokeNodeOnly, Rotate, Status, Export, SignRequest, GossipKeys, ReplaceAdminToken, ReplaceReplicationToken, UseReplicationToken } of requests)),
-        encoded(each_variant!(TrustResponse { Roots, Issued, JoinToken, Status, Authority, Signed, GossipKeys, Token, Done } of responses)),
+        encoded(each_variant!(TrustRequest { Roots, Apply, CreateJoinToken, RevokeJoinToken, RevokeNode, RevokeNodeOnly, RevokeNodeAndToken, JoinAddresses, SetJoinAddresses, Rotate, Status, Export, SignRequest, GossipKeys, ReplaceAdminToken, ReplaceReplicationToken, UseReplicationToken } of requests)),
+        encoded(each_variant!(TrustResponse { Roots, Issued, JoinToken, Status, Authority, Signed, GossipKeys, Token, Done, JoinAddresses } of responses)),
         encoded(each_variant!(TrustRow { Authority, Cluster, JoinToken, Node, Revoked, BarredGossipKey } of rows())),
         encoded(each_variant!(Credential { JoinToken, Renewal, AutoEncrypt } of credentials)),
         encoded(each_variant!(JoinRole { Client, Server, Datacenter } of roles)),
         encoded(vec![("Application".to_owned(), application)]),
+        encoded(vec![("NewJoinToken.is_lasting".to_owned(), NewJoinToken { is_lasting: true, ..NewJoinToken::default() })]),
+        encoded(vec![("JoinToken.is_lasting".to_owned(), JoinToken { is_lasting: true, is_founding: true, ..JoinToken::default() })]),
+        encoded(vec![("ClusterSettings.admin_token_hash".to_owned(), ClusterSettings { admin_token_hash: "h".into(), ..ClusterSettings::default() })]),
         encoded(vec![("NewEvent.id".to_owned(), model::NewEvent { id: Some(Uuid::max()), ..Default::default() })]),
     ]
     .concat()

@@ -13,7 +13,8 @@ const GENERAL: &str = "dc datacenter token pretty ns partition peer sameness-gro
     max_stale cached index wait hash near node-meta filter local-only merge-central-config connect global raw";
 
 /// The parameters that are true without a value.
-const SWITCHES: &str = "recurse prune wan report replace-existing-checks reset-changed-checks";
+const SWITCHES: &str = "recurse prune wan report replace-existing-checks reset-changed-checks \
+    keep-join-token revoke-join-token";
 
 /// The routes that delete or replace, with their own parameters. Those of history and snapshots check theirs themselves.
 const ROUTES: &[(&str, &str, &str)] = &[
@@ -53,10 +54,11 @@ const ROUTES: &[(&str, &str, &str)] = &[
     ("DELETE", "/v1/operator/raft/peer", "address id"),
     ("PUT", "/v1/operator/autopilot/configuration", "cas"),
     ("PUT", "/v1/operator/authority/rotate", ""),
-    ("DELETE", "/v1/operator/authority/node/", "keep-join-token"),
+    ("DELETE", "/v1/operator/authority/node/", "keep-join-token revoke-join-token"),
     ("PUT", "/v1/operator/authority/token/admin", ""),
     ("PUT", "/v1/operator/authority/token/replication/", ""),
     ("DELETE", "/v1/operator/join-token/", ""),
+    ("PUT", "/v1/operator/join-addresses", ""),
     ("PUT", "/v1/operator/backup", ""),
     ("PUT", "/v1/operator/generation/keep", "id"),
     ("PUT", "/v1/operator/limits", ""),

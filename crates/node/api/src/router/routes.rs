@@ -230,6 +230,13 @@ pub(super) const ROUTES: &[Route] = &[
         operator::authority::revoke_join_token,
     ),
     route(Get, Exact("/v1/operator/join-tokens"), Read, operator::authority::join_tokens),
+    route(Get, Exact("/v1/operator/join-addresses"), Read, operator::authority::join_addresses),
+    route(
+        Put,
+        Exact("/v1/operator/join-addresses"),
+        Write,
+        operator::authority::set_join_addresses,
+    ),
     route(Get, Exact("/v1/operator/backup"), Read, operator::backup::status),
     route(Put, Exact("/v1/operator/backup"), Write, operator::backup::configure),
     route(Put, Exact("/v1/operator/backup/sync"), Write, operator::backup::sync),

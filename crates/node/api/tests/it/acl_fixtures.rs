@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use model::trust::{Enrollment, JoinToken, Root, Roots, TrustResponse, TrustStatus};
+use model::trust::{Enrollment, JoinRole, JoinToken, Root, Roots, TrustResponse, TrustStatus};
 use model::{
     AclLink, AclOp, AclPolicy, AclRole, AclWritten, AuthMethod, BindingRule, CommandResponse,
     ConfigValue, NodeIdentity, OperationResponse, OwnToken, Privileges, ReadResponse,
@@ -34,6 +34,11 @@ pub(crate) fn response(name: &str, meta: &Meta) -> FakeResponse {
         "join-token" => {
             return trust(TrustResponse::JoinToken(join_token(), Secret("text".into())));
         }
+        "lasting-join-token" => {
+            let token = JoinToken::lasting(id(8), JoinRole::Server);
+            return trust(TrustResponse::JoinToken(token, Secret("text".into())));
+        }
+        "join-addresses" => return trust(TrustResponse::JoinAddresses(vec!["consul".to_owned()])),
         "method" => ReadResponse::AuthMethodGet(Some(method())),
         "no-method" => ReadResponse::AuthMethodGet(None),
         "methods" => ReadResponse::AuthMethodList(vec![method()]),

@@ -85,7 +85,7 @@ pub(super) fn read(
             .certificate_ttl
             .problem("certificate_ttl must be between 10s and 8784h"));
     }
-    if values.join_token_file.get().trim().starts_with(authority::join_token::PREFIX) {
+    if authority::join_token::has_prefix(values.join_token_file.get()) {
         return Err(values.join_token_file.problem(
             "join_token_file has a join token instead of the name of a file; write the token into a file, or set \
              CONSUL_JOIN_TOKEN",

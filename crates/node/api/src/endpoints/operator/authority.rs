@@ -1,10 +1,11 @@
-//! `/v1/operator/authority` and `/v1/operator/join-token`: the cluster's certificate authority.
+//! `/v1/operator/authority`, `/v1/operator/join-token` and `/v1/operator/join-addresses`: the cluster's certificate authority.
 
 use std::time::Duration;
 
 use bodies::Period;
 use bodies::authority::{
-    AdminToken, Authority, AuthorityRoot, CreatedJoinToken, JoinToken, JoinTokenInput, JoinedNode,
+    AdminToken, Authority, AuthorityRoot, CreatedJoinToken, JoinAddresses, JoinAddressesInput,
+    JoinToken, JoinTokenInput, JoinedNode,
 };
 use http_server::Response;
 use model::trust::{
@@ -13,11 +14,13 @@ use model::trust::{
 use model::{operation, parse_uuid};
 use rpc::{Cluster, OperateOptions};
 
-use crate::call::{Call, ResponseFuture, collect_json, decode_optional_body, json, json_list};
+use crate::call::{
+    Call, ResponseFuture, collect_json, decode_body, decode_optional_body, json, json_list,
+};
 use crate::error::{bad_request, history_error, internal_error};
 use crate::json::{Encode, Serialized, decode, deserialize, object};
 
-/// The life of a join token without `TTL`.
+/// The life of a join token without `TTL`, unless it is lasting.
 const TTL_DEFAULT: Duration = Duration::from_secs(3600);
 
 async fn ask(
@@ -59,13 +62,17 @@ pub(crate) fn rotate(call: Call<'_>) -> Result<ResponseFuture, Response> {
     Ok(with_status(&call, TrustRequest::Rotate, authority_json))
 }
 
-/// Bars a node, and ends the join token that has admitted it.
+/// Bars a node, and ends the join token that has admitted it. A lasting one needs a choice.
 pub(crate) fn revoke_node(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let name = String::from_utf8_lossy(call.required_path_param("Missing node name")?).into_owned();
-    let request = if call.query.is_on("keep-join-token") {
-        TrustRequest::RevokeNodeOnly(name)
-    } else {
-        TrustRequest::RevokeNode(name)
+    let request = match (call.query.is_on("keep-join-token"), call.query.is_on("revoke-join-token"))
+    {
+        (false, false) => TrustRequest::RevokeNode(name),
+        (true, false) => TrustRequest::RevokeNodeOnly(name),
+        (false, true) => TrustRequest::RevokeNodeAndToken(name),
+        (true, true) => {
+            return Err(bad_request("Cannot specify both ?keep-join-token and ?revoke-join-token"));
+        }
     };
     Ok(with_status(&call, request, |_, pretty| json(&true, pretty)))
 }
@@ -115,7 +122,9 @@ pub(crate) fn revoke_join_token(call: Call<'_>) -> Result<ResponseFuture, Respon
 pub(crate) fn create_join_token(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let (api, options, pretty) = (call.api.clone(), call.leader_options(), call.pretty());
     Ok(ResponseFuture::new(async move {
-        let body = decode_optional_body(&collect_json(&api, call.body).await?, deserialize)?;
+        let body: JoinTokenInput =
+            decode_optional_body(&collect_json(&api, call.body).await?, deserialize)?;
+        check_providers(&body.addresses)?;
         match ask(&api.cluster, TrustRequest::CreateJoinToken(wanted(body)), options).await? {
             TrustResponse::JoinToken(token, text) => {
                 Ok(json(&Serialized(CreatedJoinToken::new(&token, &text)), pretty))
@@ -132,13 +141,60 @@ fn wanted(body: JoinTokenInput) -> NewJoinToken {
         JoinRole::Datacenter(body.new_datacenter)
     } else if body.server {
         // Each server gets all secrets of the cluster.
-        uses = uses.or(Some(1));
+        if !body.lasting {
+            uses = uses.or(Some(1));
+        }
         JoinRole::Server
     } else {
         JoinRole::Client
     };
-    let ttl = body.ttl.map_or(TTL_DEFAULT, |Period(ttl)| ttl);
-    NewJoinToken { role, node: body.node, ttl, uses, addresses: body.addresses }
+    let ttl = match body.ttl {
+        Some(Period(ttl)) => ttl,
+        None if body.lasting => NewJoinToken::UNLIMITED,
+        None => TTL_DEFAULT,
+    };
+    NewJoinToken {
+        role,
+        node: body.node,
+        ttl,
+        uses,
+        addresses: body.addresses,
+        is_lasting: body.lasting,
+    }
+}
+
+/// Refuses a provider string that agents couldn't use. The servers check the other addresses.
+fn check_providers(addresses: &[String]) -> Result<(), Response> {
+    agent::join::check_providers(addresses)
+        .map_err(|error| bad_request(format!("Invalid address: {error}")))
+}
+
+/// Returns the addresses that the cluster gives out.
+pub(crate) fn join_addresses(call: Call<'_>) -> Result<ResponseFuture, Response> {
+    let (cluster, options, pretty) =
+        (call.api.cluster.clone(), call.leader_options(), call.pretty());
+    Ok(ResponseFuture::new(async move {
+        addresses_json(ask(&cluster, TrustRequest::JoinAddresses, options).await?, pretty)
+    }))
+}
+
+/// Replaces the addresses that the cluster gives out.
+pub(crate) fn set_join_addresses(call: Call<'_>) -> Result<ResponseFuture, Response> {
+    let (api, options, pretty) = (call.api.clone(), call.leader_options(), call.pretty());
+    Ok(ResponseFuture::new(async move {
+        let body: JoinAddressesInput =
+            decode_body(&collect_json(&api, call.body).await?, deserialize)?;
+        check_providers(&body.addresses)?;
+        let request = TrustRequest::SetJoinAddresses(body.addresses);
+        addresses_json(ask(&api.cluster, request, options).await?, pretty)
+    }))
+}
+
+fn addresses_json(response: TrustResponse, pretty: bool) -> Result<Response, Response> {
+    let TrustResponse::JoinAddresses(addresses) = response else {
+        return Err(internal_error("unexpected response type from the server"));
+    };
+    Ok(json(&Serialized(JoinAddresses::from(addresses)), pretty))
 }
 
 pub(crate) fn fuzz(bytes: &[u8]) {
@@ -155,6 +211,9 @@ impl Encode for TrustRow {
             }),
             Self::Cluster(cluster) => object(out, |o| {
                 o.field("Datacenter", &cluster.datacenter).field("Servers", &cluster.servers);
+                if !cluster.addresses.is_empty() {
+                    o.field("Addresses", &cluster.addresses);
+                }
             }),
             Self::JoinToken(token) => Serialized(JoinToken::from(token)).encode(out),
             Self::Node(node) | Self::Revoked(node) => {

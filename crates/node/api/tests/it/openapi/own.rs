@@ -38,6 +38,7 @@ fn body<T: JsonSchema + Serialize + DeserializeOwned>() -> Body {
 
 pub(crate) fn requests() -> Vec<Body> {
     vec![
+        body::<authority::JoinAddressesInput>(),
         body::<authority::JoinTokenInput>(),
         body::<backup::BackupChange>(),
         body::<backup::BackupReport>(),
@@ -59,6 +60,7 @@ pub(crate) fn responses() -> Vec<Body> {
         body::<authority::AdminToken>(),
         body::<authority::Authority>(),
         body::<authority::CreatedJoinToken>(),
+        body::<authority::JoinAddresses>(),
         body::<authority::JoinToken>(),
         body::<backup::BackupReceipt>(),
         body::<backup::BackupStatus>(),
