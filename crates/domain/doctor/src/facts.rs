@@ -43,6 +43,8 @@ pub struct Agent {
     pub states: Observed<Vec<ComparedState>>,
     /// What protects this agent.
     pub security: Security,
+    /// What the servers announce about the ways by which new machines join.
+    pub joining: Joining,
     /// What gossip tells of a takeover.
     pub hashicorp: Hashicorp,
     /// What the log says of it.
@@ -57,6 +59,17 @@ pub struct Agent {
     pub gets_no_reports: bool,
     /// The stale DNS answers that it gives in a present outage.
     pub stale_dns: Option<StaleDns>,
+}
+
+/// What would keep a new machine from joining. The default is nothing.
+#[derive(Debug, Clone, Default)]
+pub struct Joining {
+    /// The servers whose own lasting join token admits no server, each with the cause, such as "has expired".
+    pub unusable_tokens: Vec<(String, String)>,
+    /// The servers whose own token expires soon, each with the rest of its life.
+    pub expiring_tokens: Vec<(String, Duration)>,
+    /// The leader, if it finds no server at the addresses that the cluster gives out.
+    pub unreachable_from: Option<String>,
 }
 
 /// The DNS answers that an agent has given from old data.

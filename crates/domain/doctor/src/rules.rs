@@ -8,6 +8,7 @@ mod dns;
 mod hashicorp;
 mod history;
 mod host;
+mod joining;
 mod lanes;
 mod leader;
 mod network;
@@ -39,6 +40,7 @@ pub fn diagnose_agent(facts: &Agent) -> Vec<Finding> {
     findings.extend(servers::copies(facts));
     findings.extend(pools::name_conflicts(facts));
     findings.extend(pools::joins(facts));
+    findings.extend(joining::check(&facts.joining));
     findings.extend(servers::availability(facts));
     findings.extend(votes::check(facts));
     findings.extend(facts.security.is_dns_token_unknown.then(dns::unknown_token));

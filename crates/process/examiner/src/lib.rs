@@ -9,6 +9,7 @@ mod comparison;
 mod datacenters;
 mod files;
 mod host;
+mod joining;
 mod lanes;
 mod load;
 mod message;
@@ -159,6 +160,7 @@ impl Examiner {
             absent_agents,
             states,
             security,
+            joining: self.reporter.joining(),
             hashicorp,
             takeover,
             upgrade,

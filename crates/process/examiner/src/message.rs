@@ -56,6 +56,7 @@ pub fn diagnose_report(bytes: &[u8]) -> Vec<Finding> {
         gets_no_reports: false,
         client: None,
         security: Default::default(),
+        joining: Default::default(),
         servers: bytes.split(|byte| *byte == b'\n').take(5).map(server).collect(),
         catalog: Err(String::new()),
         load: Err(String::new()),

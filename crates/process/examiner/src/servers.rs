@@ -190,6 +190,10 @@ impl Reporter {
         }
     }
 
+    pub(crate) fn joining(&self) -> doctor::facts::Joining {
+        super::joining::collect(&self.gossip)
+    }
+
     pub(crate) fn generations(&self) -> Vec<(String, Vec<String>)> {
         let generations = server::generations_in(&self.gossip, &self.datacenter);
         generations.into_iter().map(|(id, names)| (id.to_string(), names)).collect()

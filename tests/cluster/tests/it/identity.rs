@@ -52,6 +52,7 @@ scripts!(sources);
 scripts!(gossip_key);
 scripts!(tokens);
 scripts!(eviction);
+scripts!(lasting);
 scripts!(copies);
 scripts!(listeners);
 

@@ -35,6 +35,7 @@ fn healthy() -> Agent {
     };
     Agent {
         security: Default::default(),
+        joining: Default::default(),
         hashicorp: Default::default(),
         generations: Vec::new(),
         uses_no_server: false,
