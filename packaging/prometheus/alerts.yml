@@ -85,6 +85,12 @@ groups:
         annotations:
           summary: "Servers of {{ $labels.job }} have different histories"
           description: Run consul doctor, and then consul operator keep-generation on a server of the side to keep.
+      - alert: ConsulRecovered
+        expr: max by (job) (consul_recovery_unacknowledged) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }} was recovered after the loss of servers"
+          description: Run consul status, check the applications, and then run consul operator recover -acknowledge.
       - alert: ConsulBackupFailing
         expr: max by (job) (consul_backup_healthy) == 0 and max by (job) (consul_backup_destinations) > 0
         for: 1m

@@ -59,6 +59,8 @@ tests:
       - {series: 'consul_agent_clock{job="consul-faulty"}', values: 7200+60x30}
       - {series: 'consul_raft_generations{job="consul-healthy"}', values: 1x30}
       - {series: 'consul_raft_generations{job="consul-faulty"}', values: 2x30}
+      - {series: 'consul_recovery_unacknowledged{job="consul-healthy"}', values: 1x10 0x19}
+      - {series: 'consul_recovery_unacknowledged{job="consul-faulty"}', values: 1x30}
       - {series: 'consul_backup_healthy{job="consul-healthy"}', values: 1x30}
       - {series: 'consul_backup_healthy{job="consul-faulty"}', values: 0x30}
       - {series: 'consul_backup_healthy{job="consul-new"}', values: 0x30}
@@ -91,6 +93,7 @@ tests:
           - {labels: '{alertname="ConsulStateMismatch",job="consul-faulty"}', value: 1}
           - {labels: '{alertname="ConsulStateRebuilt",job="consul-faulty"}', value: 1}
           - {labels: '{alertname="ConsulTwoGenerations",job="consul-faulty"}', value: 1}
+          - {labels: '{alertname="ConsulRecovered",job="consul-faulty"}', value: 1}
           - {labels: '{alertname="ConsulBackupFailing",job="consul-faulty"}', value: 1}
           - {labels: '{alertname="ConsulNoBackup",job="consul-new"}', value: 1}
           - {labels: '{alertname="ConsulRehearsalDue",job="consul-faulty"}', value: 1}

@@ -8,7 +8,8 @@ use std::sync::Arc;
 
 use acl::{DenialLog, legacy};
 use model::{
-    Access, Error, Grant, Permissions, Policy, ResolvedToken, Text, TokenCheck, TokenKind, Uuid,
+    Access, Error, Grant, Permissions, Policy, ResolvedToken, Resource, Text, TokenCheck,
+    TokenKind, Uuid,
 };
 use rpc::Hop;
 use scheduler::Priority;
@@ -129,6 +130,20 @@ impl Resolver {
                 Ok((permissions, expires_in))
             }
         }
+    }
+
+    /// Fails unless `token` has `operator` write. It waits for no leader, and `acl_down_policy` grants nothing.
+    pub(crate) async fn authorize_recovery(&self, token: &Text) -> Result<(), Error> {
+        if !self.local.config.acl.is_enabled() {
+            return Ok(());
+        }
+        let view = self.local.state.view();
+        let resolved = resolve::resolve_without_leader(self, &view, token).await?;
+        self.denial_log.observe(resolved.permissions).require(
+            Resource::Operator,
+            b"",
+            Access::Write,
+        )
     }
 
     /// Returns the accessor of a token that this server knows. That of an unknown secret would help to guess it.

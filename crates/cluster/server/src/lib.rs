@@ -75,3 +75,4 @@ pub use server::{Dependencies, Server, ServerStatus, StartError};
 pub use specs::{Acl, KvReplication};
 pub use state::{Digest as StateDigest, TrustTable, View};
 pub use trust::gossip_keys::{keys_of, replace_keys};
+pub use trust::recoveries::Recoveries;

@@ -44,6 +44,7 @@ use crate::requests::handlers::{LocalBackend, MemberHandler};
 use crate::requests::own::OwnBackend;
 use crate::restore::rebuild::{self, RebuildOptions, RebuildSource, Rebuilt};
 use crate::restore::takeover;
+use crate::trust::recoveries::{self, Recoveries};
 
 /// Why a server could not start.
 #[derive(Debug, thiserror::Error)]
@@ -424,6 +425,32 @@ impl Server {
             &self.core.generations,
             id,
         ))
+    }
+
+    /// Succeeds if the token may recover the cluster from this server, which takes `operator` write. It needs no leader.
+    ///
+    /// # Errors
+    /// The denial, or why this server can't check the token.
+    pub fn authorize_recovery(&self, token: model::Text) -> BoxFuture<'_, Result<(), Error>> {
+        Box::pin(async move {
+            let verdict = self.core.resolver.authorize_recovery(&token).await;
+            self.core.acls.log_denial("Recover", &token, &verdict);
+            verdict
+        })
+    }
+
+    /// Records a recovery. It does nothing if the cluster has no row `cluster`, if its upgrade is unfinished, or if it has
+    /// this attempt already.
+    ///
+    /// # Errors
+    /// If this server doesn't lead, or the entry is not committed. The call may then be repeated.
+    pub async fn record_recovery(&self, record: model::trust::RecoveryRecord) -> Result<(), Error> {
+        Box::pin(recoveries::record(&self.core.trust, record)).await
+    }
+
+    /// Returns the handle to what this server knows of recoveries.
+    pub fn recoveries(&self) -> Recoveries {
+        Recoveries(Arc::clone(&self.core.trust))
     }
 
     /// Returns this server's copy of the table of the certificate authority.

@@ -9,6 +9,7 @@ pub(crate) mod eviction;
 pub(crate) mod gossip_keys;
 mod join_tokens;
 pub(crate) mod keyring;
+pub(crate) mod recoveries;
 mod tokens;
 
 use std::sync::Arc;
@@ -45,6 +46,7 @@ pub(crate) struct Trust {
     resolver: Arc<Resolver>,
     proposer: Arc<Proposer>,
     key_replacement: gossip_keys::ReplacementProgress,
+    recovery_problems: recoveries::Problems,
     /// Orders the joins with tokens whose uses are counted.
     counted_joins: tokio::sync::Mutex<()>,
     /// Orders the joins with one key, by its hash.
@@ -68,6 +70,7 @@ impl Trust {
             resolver,
             proposer,
             key_replacement: gossip_keys::ReplacementProgress::default(),
+            recovery_problems: recoveries::Problems::new(),
             counted_joins: tokio::sync::Mutex::default(),
             key_locks: NodeLocks::new(),
         }

@@ -67,6 +67,18 @@ pub(crate) fn remove_later_fields(state: &mut State) {
     }
 }
 
+/// Removes the recoveries from a restored state, for a restore that the log has before the upgrade from 0.7.0 is finished.
+///
+/// A server of 0.7.0 has skipped them in the same records, and all servers must get the same state.
+pub(crate) fn remove_recoveries(state: &mut State) {
+    if let Some(cluster) = state.trust.cluster()
+        && !cluster.recoveries.is_empty()
+    {
+        let cluster = ClusterSettings { recoveries: Vec::new(), ..cluster.clone() };
+        state.trust.insert(Arc::new(TrustRow::Cluster(cluster)));
+    }
+}
+
 fn without_later_fields(row: &TrustRow) -> Option<TrustRow> {
     match row {
         TrustRow::Revoked(it) => {

@@ -203,6 +203,8 @@ pub struct Server {
     pub membership: Observed<Membership>,
     /// Its report.
     pub report: Observed<Report>,
+    /// What it knows of recoveries; `None` if its release can't tell.
+    pub recovery: Option<Observed<Recovery>>,
     /// When the report was requested and received, by the examining agent's clock, in milliseconds since 1970.
     pub round_trip_ms: (i64, i64),
 }
@@ -214,6 +216,28 @@ pub struct Voting {
     pub voters: Option<usize>,
     /// Its zone; empty for none.
     pub zone: String,
+}
+
+/// What a server knows of past recoveries, and of its own next one.
+#[derive(Debug, Clone, Default)]
+pub struct Recovery {
+    /// The index of the last log entry that it has applied.
+    pub applied_index: u64,
+    /// The recoveries that nobody has acknowledged, oldest first.
+    pub unacknowledged: Vec<PastRecovery>,
+    /// Why it waits, or why its `recovery` would fail.
+    pub problems: Vec<String>,
+}
+
+/// A recovery that has happened.
+#[derive(Debug, Clone)]
+pub struct PastRecovery {
+    /// Its time, in RFC 3339.
+    pub time: String,
+    /// The server that has carried it out.
+    pub node: String,
+    /// The surviving server or the store from which the data came.
+    pub source: String,
 }
 
 /// The identity of a server.

@@ -13,6 +13,7 @@ mod lanes;
 mod leader;
 mod network;
 mod pools;
+mod recovery;
 mod security;
 mod servers;
 mod startup;
@@ -35,6 +36,7 @@ pub fn diagnose_agent(facts: &Agent) -> Vec<Finding> {
     let leader = hashicorp::only_theirs(facts).unwrap_or_else(|| leader::explain(facts));
     let mut findings = vec![upgrade::explain_leader(facts, leader)];
     findings.extend(servers::generations(facts));
+    findings.extend(recovery::check(facts));
     findings.extend(hashicorp::check(facts));
     findings.extend(servers::clusters(facts));
     findings.extend(servers::copies(facts));

@@ -238,6 +238,12 @@ operations! {
     /// Counts the requests of all servers for some seconds.
     Top(request: top::Request) => Top(Box<top::Sample>),
         token Exists, leader false, idempotent true;
+    /// Returns what the receiving server knows of recoveries.
+    RecoveryStatus => RecoveryStatus(Box<crate::trust::RecoveryStatus>),
+        token Exists, leader false, idempotent true;
+    /// Acknowledges all recoveries, and returns those that were not acknowledged before.
+    AcknowledgeRecoveries => Recoveries(Vec<crate::trust::RecoveryRecord>),
+        token Exists, leader true, idempotent false;
 }
 
 /// The response to an [`Operation`].
@@ -299,4 +305,8 @@ pub enum OperationResponse {
     Capacity(Box<crate::capacity::Capacity>),
     /// Who loads the servers.
     Top(Box<top::Sample>),
+    /// What a server knows of recoveries.
+    RecoveryStatus(Box<crate::trust::RecoveryStatus>),
+    /// The recoveries that were acknowledged.
+    Recoveries(Vec<crate::trust::RecoveryRecord>),
 }

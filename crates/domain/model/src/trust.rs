@@ -1,6 +1,7 @@
 //! A cluster's own certificate authority, its join tokens, and the nodes that have joined with them.
 
 mod gossip_keys;
+mod recovery;
 mod request;
 
 use std::collections::BTreeMap;
@@ -11,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 pub use self::gossip_keys::{GossipKeys, GossipKeysReport, KeyLaggards, KeyReplacement};
+pub use self::recovery::{RecoveryRecord, RecoveryStatus};
 pub use self::request::{
     Application, Credential, Issued, Membership, NewJoinToken, SignedApplication, SignedRequest,
     TrustRequest, TrustResponse, TrustStatus,
@@ -138,6 +140,9 @@ pub struct ClusterSettings {
     /// none. No agent gets it.
     #[serde(default, skip_serializing_if = "crate::is_default")]
     pub admin_token_hash: Text,
+    /// The latest recoveries of the datacenter, oldest first. No agent gets them.
+    #[serde(default, skip_serializing_if = "crate::is_default")]
+    pub recoveries: Vec<RecoveryRecord>,
 }
 
 /// What a join token admits.

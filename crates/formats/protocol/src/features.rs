@@ -4,7 +4,7 @@
 //! that hasn't finished it.
 
 use model::history::HistoryOp;
-use model::trust::TrustRequest;
+use model::trust::{TrustChange, TrustRequest, TrustRow};
 use model::{Command, Operation, ReadRequest};
 
 use crate::{FeatureLevel, Request};
@@ -48,6 +48,8 @@ pub enum Feature {
     KeptLosses,
     /// The setting `voters` limits the servers that vote. A leader of the previous release would give each a vote again.
     Standbys,
+    /// The state records recoveries, and servers say what keeps them from one.
+    RecordedRecoveries,
     /// Servers say how full the cluster is, and who fills it.
     Capacity,
     /// The state keeps the ends of hundreds of timelines, for a store that is set back to an old copy.
@@ -77,6 +79,7 @@ impl Feature {
             | Self::ClosedStores
             | Self::KeptLosses
             | Self::Standbys
+            | Self::RecordedRecoveries
             | Self::Capacity
             | Self::ManyTimelineEnds
             | Self::ProblemValues
@@ -118,6 +121,7 @@ impl Leveled for Command {
             Self::Trust(change) if change.needs_lasting_tokens() => {
                 Feature::LastingJoinTokens.level()
             }
+            Self::Trust(change) if has_recoveries(change) => Feature::RecordedRecoveries.level(),
             Self::History(op) => match &**op {
                 HistoryOp::UndoRestore(undo) if undo.terms.locks.is_some() => {
                     Feature::LivingSessions.level()
@@ -150,6 +154,11 @@ impl Leveled for TrustRequest {
     }
 }
 
+fn has_recoveries(change: &TrustChange) -> bool {
+    let mut rows = change.rows.iter().filter_map(|update| update.after.as_deref());
+    rows.any(|row| matches!(row, TrustRow::Cluster(cluster) if !cluster.recoveries.is_empty()))
+}
+
 impl Leveled for Request {
     fn level(&self) -> FeatureLevel {
         match self {
@@ -158,6 +167,9 @@ impl Leveled for Request {
                 Feature::PreviewedUndo.level()
             }
             Self::Operate(Operation::Trust(request), _) => request.level(),
+            Self::Operate(Operation::RecoveryStatus | Operation::AcknowledgeRecoveries, _) => {
+                Feature::RecordedRecoveries.level()
+            }
             Self::Operate(Operation::Capacity | Operation::Top(_), _)
             | Self::Read(ReadRequest::KvUsage(_), _) => Feature::Capacity.level(),
             Self::Operate(..) | Self::Read(..) | Self::Ping => FeatureLevel::PREVIOUS,

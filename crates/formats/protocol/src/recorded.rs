@@ -25,6 +25,7 @@ mod history;
 mod identity;
 mod options;
 mod pages;
+mod recovery;
 pub(crate) mod subscription;
 mod takeover;
 mod top;
@@ -970,16 +971,16 @@ fn messages_match_their_recordings() {
             AclVersion, AclReplication, AclReplicationAcceptLoss, ResolveRules,
             CompareStates, RequestDigests, ReportDigests, Revert, Undo, ReportArchives,
             Trust, Login, Logout, Backup, RunExternalChecks, UnattendedChecks, Takeover, Upgrade,
-            Capacity, Top,
-        } of [operations(), history::operations(), identity::operations(), vec![backup::operation(), Operation::Takeover, Operation::Upgrade, Operation::Capacity, top::operation()], external::operations()].concat())),
+            Capacity, Top, RecoveryStatus, AcknowledgeRecoveries,
+        } of [operations(), history::operations(), identity::operations(), vec![backup::operation(), Operation::Takeover, Operation::Upgrade, Operation::Capacity, top::operation()], external::operations(), recovery::operations()].concat())),
         encoded(each_variant!(OperationResponse {
             Nothing, Peers, RaftConfiguration, Keyring, Policy, Fired, Session,
             Datacenters, DatacenterCoordinates, Role, KvReplication,
             AutopilotConfig, AutopilotHealth, Limits,
             AclVersion, AclReplication, StateComparison, Verdict, Reverted, Trust, Token, Backup,
             ShareUpdate, UnattendedChecks, Takeover, Upgrade,
-            Capacity, Top,
-        } of operated().into_iter().chain(identity::operated()).chain([backup::operated(), takeover::operated(), upgrade::operated(), capacity::operated(), top::operated()]).chain(external::operated()))),
+            Capacity, Top, RecoveryStatus, Recoveries,
+        } of operated().into_iter().chain(identity::operated()).chain([backup::operated(), takeover::operated(), upgrade::operated(), capacity::operated(), top::operated()]).chain(external::operated()).chain(recovery::operated()))),
         parts().concat(),
         options::fields(),
         catalog::fields(),
@@ -987,6 +988,7 @@ fn messages_match_their_recordings() {
         acl::parts(),
         history::parts(),
         identity::parts(),
+        recovery::parts(),
         backup::parts(),
         takeover::parts(),
         top::parts(),

@@ -15,6 +15,7 @@ mod load;
 mod message;
 mod pools;
 mod probes;
+mod recovery;
 mod replication;
 mod security;
 mod servers;
@@ -131,7 +132,7 @@ impl Examiner {
             upgrade,
         ) = tokio::join!(
             traffic::collect(&self.cluster, &token).boxed(),
-            self.reporter.survey().boxed(),
+            self.reporter.survey(&token).boxed(),
             timeout::bounded(catalog::collect(&self.cluster, &self.agent, token.clone()).boxed()),
             lanes::collect(&self.cluster, token.clone()).boxed(),
             capacity::collect(&self.cluster, &self.recent_folders, token.clone()).boxed(),

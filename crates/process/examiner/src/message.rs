@@ -43,6 +43,7 @@ pub fn diagnose_report(bytes: &[u8]) -> Vec<Finding> {
             voting: None,
             membership: raft.map(|raft| raft.membership).ok_or_else(String::new),
             report,
+            recovery: None,
             round_trip_ms: (0, 1),
         }
     };

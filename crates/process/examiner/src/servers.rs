@@ -9,12 +9,13 @@ use bytes::Bytes;
 use config::Settings;
 use consensus::{Consensus, State};
 use doctor::facts::{
-    History, Membership, Observed, Peer, Port, Probe, Raft, Report, Server, Voting,
+    History, Membership, Observed, Peer, Port, Probe, Raft, Recovery, Report, Server, Voting,
 };
 use futures::FutureExt as _;
 use futures::future::{BoxFuture, OptionFuture, join_all};
 use gossip::{Gossip, Member, Status};
 use locks::{Mutex, watch};
+use model::Text;
 use model::member_tags::{MemberTags, ROLE, SERVER, VoteTags};
 use pools::key_proof;
 use rpc::{Pool, PoolConfig, ServerAddress};
@@ -24,7 +25,7 @@ use tokio::sync::Semaphore;
 
 use super::pools::PoolSettings;
 use super::timeout::{TIMEOUT, within};
-use super::{host, message, probes};
+use super::{host, message, probes, recovery};
 
 /// The most servers that are contacted.
 const SERVERS_MAX: usize = 64;
@@ -47,6 +48,7 @@ pub struct Reporter {
     consensus: Option<Consensus>,
     journal: Option<server::Journal>,
     unserved: Option<server::Unserved>,
+    recoveries: Option<server::Recoveries>,
     /// A server's default policy, as in its report.
     default_policy: Option<String>,
     tls: Tls,
@@ -113,6 +115,7 @@ impl Reporter {
             consensus: server.map(|server| server.consensus().clone()),
             journal: server.map(|server| server.journal().clone()),
             unserved: server.map(server::Server::unserved),
+            recoveries: server.map(server::Server::recoveries),
             default_policy: server.map(|_| policy.to_owned()),
             tls: tls.clone(),
             proof: key_proof::of(settings, gossip),
@@ -127,6 +130,14 @@ impl Reporter {
         *self.tls_config.lock() = config;
     }
 
+    /// Makes each of these problems a critical finding on all agents: why this server waits, or why its `recovery` would
+    /// fail. Only the first call has an effect, and none on a client agent.
+    pub fn follow_recovery(&self, problems: watch::Receiver<Vec<String>>) {
+        if let Some(recoveries) = &self.recoveries {
+            recoveries.follow(problems);
+        }
+    }
+
     /// Returns the response to a message on a Raft connection, if it requests the report.
     pub fn respond(self: &Arc<Self>, request: &[u8]) -> Option<BoxFuture<'static, Bytes>> {
         let requester = message::requester(request)?.to_owned();
@@ -138,11 +149,13 @@ impl Reporter {
     }
 
     /// Returns this agent's report if it is a client agent, and the facts about every server.
-    pub(super) async fn survey(&self) -> (Option<Report>, Vec<Server>) {
+    pub(super) async fn survey(&self, token: &Text) -> (Option<Report>, Vec<Server>) {
         let pool = self.new_pool();
         let targets = self.targets();
-        let servers: Vec<_> =
-            targets.iter().map(|target| self.examine(&pool, target, &targets).boxed()).collect();
+        let servers: Vec<_> = targets
+            .iter()
+            .map(|target| self.examine(&pool, target, &targets, token).boxed())
+            .collect();
         let client = async {
             if self.consensus.is_none() {
                 Some(self.report(&self.node).boxed().await)
@@ -247,15 +260,23 @@ impl Reporter {
         targets
     }
 
-    async fn examine(&self, pool: &Pool, target: &Target, all: &[Target]) -> Server {
+    async fn examine(&self, pool: &Pool, target: &Target, all: &[Target], token: &Text) -> Server {
         let requested = now_ms();
-        let (report, peers) = if target.rpc.node == self.node {
-            (Ok(self.report(&self.node).boxed().await), Err("this agent is no server".to_owned()))
-        } else {
-            let report = self.fetch_report(pool, target);
-            let peers = fetch_membership(pool, target, all);
-            tokio::join!(report, peers)
+        let exchange = async {
+            let (report, peers) = if target.rpc.node == self.node {
+                (
+                    Ok(self.report(&self.node).boxed().await),
+                    Err("this agent is no server".to_owned()),
+                )
+            } else {
+                let report = self.fetch_report(pool, target);
+                let peers = fetch_membership(pool, target, all);
+                tokio::join!(report, peers)
+            };
+            (report, peers, now_ms())
         };
+        let recovery = self.recovery(pool, target, token).boxed();
+        let ((report, peers, received), recovery) = tokio::join!(exchange, recovery);
         let raft = report.as_ref().ok().and_then(|report| report.raft.as_ref());
         Server {
             peer: Peer { id: raft.map_or(target.id, |raft| raft.id), ..target.peer() },
@@ -266,8 +287,22 @@ impl Reporter {
             voting: target.voting(),
             membership: raft.map_or(peers, |raft| Ok(raft.membership.clone())),
             report,
-            round_trip_ms: (requested, now_ms()),
+            recovery,
+            round_trip_ms: (requested, received),
         }
+    }
+
+    /// This server's own answer needs no permission, like its report, so that the recovery token sees why it waits.
+    async fn recovery(
+        &self,
+        pool: &Pool,
+        target: &Target,
+        token: &Text,
+    ) -> Option<Observed<Recovery>> {
+        if target.rpc.node == self.node {
+            return Some(Ok(recovery::facts(self.recoveries.as_ref()?.status())));
+        }
+        recovery::fetch(pool, &target.rpc, token).await
     }
 
     /// Returns whether this agent lacks the certificate for which servers make reports.

@@ -30,6 +30,9 @@ const REFRESHES_MAX: usize = 64;
 /// The timeout of an operation in the ACL datacenter. It outlasts an election there; routing detects dead paths sooner.
 const CALL_TIMEOUT: Duration = Duration::from_secs(15);
 
+/// How long [`resolve_or_recall`] waits for the ACL datacenter.
+const BRIEF_TIMEOUT: Duration = Duration::from_secs(2);
+
 /// The interval between warnings about one outage.
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
@@ -108,6 +111,33 @@ pub(super) async fn resolve(resolver: &Resolver, token: &Text) -> Result<Resolve
         Err(LookupError::Unreachable(cause)) => {
             Ok(Resolved { ttl: INTERVAL, ..apply_down_policy(resolver, token, &cause).await? })
         }
+    }
+}
+
+/// Like [`resolve`], but soon falls back on what this server knows of the token, whatever `acl_down_policy` says.
+///
+/// It asks the ACL datacenter first, since a replica without a leader misses revocations.
+pub(super) async fn resolve_or_recall(
+    resolver: &Resolver,
+    token: &Text,
+) -> Result<Resolved, Error> {
+    let cause = match resolver.remote.known_failure() {
+        Some(cause) => cause,
+        None => match tokio::time::timeout(BRIEF_TIMEOUT, Box::pin(look_up(resolver, token))).await
+        {
+            Ok(Ok(answer)) => return answer.at(Instant::now()),
+            Ok(Err(LookupError::Rejected(error))) => return Err(error),
+            Ok(Err(LookupError::Unreachable(cause))) => cause,
+            Err(_) => Error::Unavailable(format!("no response within {BRIEF_TIMEOUT:?}")),
+        },
+    };
+    match last_known(resolver, token).await {
+        Some(resolved) => resolved,
+        None => Err(Error::Unavailable(format!(
+            "this server has no copy of the token, and ACL datacenter {:?} cannot be reached ({})",
+            resolver.local.config.acl.datacenter,
+            cause.kind()
+        ))),
     }
 }
 

@@ -96,6 +96,29 @@ pub(super) async fn resolve(
     resolved
 }
 
+/// Resolves a token without the leader of this datacenter, which may never return.
+pub(super) async fn resolve_without_leader(
+    resolver: &Resolver,
+    view: &View,
+    token: &Text,
+) -> Result<Resolved, Error> {
+    let local = &resolver.local;
+    let row = find(view, token);
+    if !local.config.is_acl_datacenter() && !row.is_some_and(|row| row.is_local()) {
+        return remote::resolve_or_recall(resolver, token).await;
+    }
+    if !local.has_state() || local.is_quarantined() {
+        return Err(Error::Unavailable(
+            "this server can't check the token, since it lacks the cluster's state; ask a server that has it"
+                .to_owned(),
+        ));
+    }
+    if row.is_none() && !token.is_empty() {
+        return Err(Error::AclNotFound);
+    }
+    resolve(resolver, Hop::Forwarded, view, token, local.config.datacenter.as_bytes()).await
+}
+
 /// Resolves a token on a server that lacks the cluster's state. Only another server can say that it doesn't exist.
 async fn resolve_without_state(
     resolver: &Resolver,

@@ -117,3 +117,4 @@ impl Outcome for Response {
 impl Outcome for OperationResponse {}
 impl Outcome for SnapshotStream {}
 impl Outcome for RestoreSummary {}
+impl Outcome for () {}

@@ -24,7 +24,7 @@ use crate::local::directory::{self, ServerInfo};
 use crate::local::gate::check_phase;
 use crate::membership::{comparison, upgrade};
 use crate::restore::takeover;
-use crate::trust::keyring;
+use crate::trust::{keyring, recoveries};
 
 /// Executes an operation, on the leader if it needs one.
 pub(crate) async fn operate(
@@ -146,6 +146,13 @@ async fn execute(
             Box::pin(crate::trust::execute(&core.trust, request, &options.token))
                 .await
                 .map(|it| OperationResponse::Trust(Box::new(it)))
+        }
+        Operation::RecoveryStatus => {
+            Ok(OperationResponse::RecoveryStatus(Box::new(recoveries::status(&core.trust))))
+        }
+        Operation::AcknowledgeRecoveries => {
+            let records = Box::pin(recoveries::acknowledge(&core.trust, &options.token)).await?;
+            Ok(OperationResponse::Recoveries(records))
         }
         Operation::Backup(request) => {
             let response = Box::pin(backups::execute(&core.backups, request, options)).await?;

@@ -16,6 +16,7 @@ use crate::local::{LocalServer, directory};
 use crate::metrics::acl::record_replication;
 use crate::metrics::{REFUSED_FOR_CAPACITY, TIMERS, WAITING_QUERIES};
 use crate::requests::core::Core;
+use crate::trust::recoveries;
 
 /// The interval of the gauges that alerts watch: that of autopilot.
 const INTERVAL: Duration = Duration::from_secs(2);
@@ -48,6 +49,8 @@ pub(crate) async fn run(core: &Core) {
                 gauge!("consul.raft.generations").set(to_f64(generations.len()));
             }
             record_backups(core);
+            let unacknowledged = recoveries::status(&core.trust).unacknowledged;
+            gauge!("consul.recovery.unacknowledged").set(to_f64(unacknowledged.len()));
             record_capacity(&core.local);
             gauge!("consul.rpc.queries_blocking").set(WAITING_QUERIES.load(Ordering::Relaxed));
             scheduler::grid::sleep(INTERVAL).await;

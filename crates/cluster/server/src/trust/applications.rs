@@ -288,6 +288,7 @@ fn membership(
 ) -> Membership {
     let mut token = node.token;
     cluster.admin_token_hash = Text::default();
+    cluster.recoveries.clear();
     cluster.backup.take_if(|_| !node.is_server || new_datacenter.is_some());
     cluster.datacenters.retain(|_, _| node.is_server && new_datacenter.is_none());
     if let Some(datacenter) = new_datacenter {

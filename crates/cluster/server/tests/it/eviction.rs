@@ -25,10 +25,10 @@ use crate::servers::{TestServers, peer, pool_address, server_config};
 const LONG: Duration = Duration::from_secs(65);
 
 /// The only server of a cluster with an authority.
-struct Founded(TestServers);
+pub(crate) struct Founded(pub(crate) TestServers);
 
 impl Founded {
-    async fn start() -> Self {
+    pub(crate) async fn start() -> Self {
         let cluster = ClusterSettings {
             datacenter: "dc1".to_owned(),
             primary_datacenter: "dc1".to_owned(),

@@ -35,6 +35,7 @@ mod node_ids;
 mod partial_restores;
 mod pipelines;
 mod policies;
+mod recoveries;
 mod remote_tokens;
 mod replacements;
 mod reports;

@@ -29,6 +29,9 @@ impl State {
 
     /// Gives the rows that have come from elsewhere the form of this cluster.
     pub(crate) fn adapt_rows(&mut self, finished: Option<FeatureLevel>) {
+        if finished < Some(Feature::RecordedRecoveries.level()) {
+            crate::earlier::remove_recoveries(self);
+        }
         if finished.is_none() {
             return crate::earlier::remove_later_fields(self);
         }

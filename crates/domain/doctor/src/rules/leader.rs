@@ -197,7 +197,7 @@ fn election(facts: &Agent, voters: &[Peer]) -> Finding {
                 "{CHECK_RPC}; run `consul doctor` on the running servers, which may have a leader"
             ));
         }
-        return finding.remedy(regain_quorum(facts, voters, &unable, quorum - able.len()));
+        return finding.remedy(regain_quorum(&unable, quorum - able.len()));
     }
     let may_reach = |from: &Server, to: &Server| {
         from.peer.id == to.peer.id
@@ -213,16 +213,11 @@ fn election(facts: &Agent, voters: &[Peer]) -> Finding {
 }
 
 /// Says how to get `lacking` more votes. Servers that have lost the tail of their log give none before there is a leader.
-fn regain_quorum(
-    facts: &Agent,
-    voters: &[Peer],
-    unable: &[&CannotVote<'_>],
-    lacking: usize,
-) -> String {
+fn regain_quorum(unable: &[&CannotVote<'_>], lacking: usize) -> String {
     let absent: Vec<_> = unable.iter().filter_map(|it| it.absent()).collect();
     let repairable = unable.iter().filter(|it| !it.needs_leader()).count();
     if repairable < lacking {
-        return recover(facts, voters, &absent);
+        return recover(&absent);
     }
     let disks = repairable - absent.len();
     if disks >= lacking {
@@ -233,22 +228,18 @@ fn regain_quorum(
     let first = if disks > 0 { "Repair the disks, and bring" } else { "Bring" };
     format!(
         "{first} back {servers} with the original data, or repair the network; only if they are lost for good, \
-         stop the others, and write raft/peers.json with `consul operator recover`"
+         go on without them with `consul operator recover` on a remaining server"
     )
 }
 
-/// Says how to continue from the log that ends last, when too many have lost their tail for any election.
-fn recover(facts: &Agent, voters: &[Peer], absent: &[&str]) -> String {
-    let servers =
-        facts.servers.iter().filter(|it| voters.iter().any(|voter| voter.id == it.peer.id));
-    let logs =
-        servers.filter_map(|it| Some((it.raft()?.last_entry, !has_lost_tail(it), &it.peer.name)));
-    let place = match logs.max() {
-        Some((.., name)) if absent.is_empty() => format!("{name}, whose log ends last"),
-        Some(_) | None => format!("each of them, also on {} if you can", list(absent)),
+/// Says how to continue when too many have lost their tail for any election.
+fn recover(absent: &[&str]) -> String {
+    let run = if absent.is_empty() {
+        "Run".to_owned()
+    } else {
+        format!("Start {} if you can, and run", list(absent))
     };
     format!(
-        "Waiting doesn't help, and the writes in those tails may be lost. Stop all servers, and run \
-         `consul operator recover -data-dir=DIR` on {place}; it prints the next steps"
+        "Waiting doesn't help, and the writes in those tails may be lost. {run} `consul operator recover` on a server"
     )
 }

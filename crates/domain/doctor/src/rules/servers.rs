@@ -81,7 +81,9 @@ pub(super) fn availability(facts: &Agent) -> Vec<Finding> {
                 // Only a leader can remove a voter.
                 let if_gone = match leader::name(facts) {
                     Some(_) => "if it is gone for good, run `consul force-leave`",
-                    None => "if a majority is gone for good, see `consul operator recover -help`",
+                    None => {
+                        "if a majority is gone for good, run `consul operator recover` on a server"
+                    }
                 };
                 let message = format!("{name} at {address} does not respond: {reason}");
                 let remedy = format!("Start it, or check its RPC port and certificate; {if_gone}");

@@ -30,6 +30,7 @@ fn healthy() -> Agent {
             voting: Some(Voting::default()),
             membership: Ok(membership),
             report: Ok(report),
+            recovery: Some(Ok(Recovery::default())),
             round_trip_ms: (0, 0),
         }
     };
@@ -78,6 +79,7 @@ fn stop(facts: &mut Agent, server: usize) {
     close_port(facts, server);
     facts.servers[server].membership = Err("refused".into());
     facts.servers[server].report = Err("refused".into());
+    facts.servers[server].recovery = Some(Err("refused".into()));
 }
 
 /// Closes the RPC port of a server that still answers pings.
@@ -206,6 +208,48 @@ fn states_that_differ_are_named_with_their_tables() {
         ),
     ];
     assert_first(&healthy(), &cases);
+}
+
+#[test]
+fn recoveries_and_their_obstacles_are_named() {
+    fn recovery(facts: &mut Agent, server: usize) -> &mut Recovery {
+        facts.servers[server].recovery.as_mut().unwrap().as_mut().unwrap()
+    }
+    fn wrong_key(facts: &mut Agent, server: usize) {
+        recovery(facts, server).problems.push("the key is wrong".into());
+    }
+    fn recovered(facts: &mut Agent, applied_index: u64) {
+        let past = PastRecovery { time: "noon".into(), node: "s2".into(), source: "s3://b".into() };
+        recovery(facts, 0).applied_index = 8;
+        *recovery(facts, 1) =
+            Recovery { applied_index, unacknowledged: vec![past], problems: vec![] };
+    }
+    assert_first(
+        &healthy(),
+        &[
+            (|facts| wrong_key(facts, 2), "CRITICAL  recovery: on s2: the key is wrong. Correct"),
+            (|facts| (0..3).for_each(|n| wrong_key(facts, n)), "on s0, s1, s2: the key is wrong"),
+            (
+                |facts| recovered(facts, 9),
+                "WARNING   recovery: at noon, s2 recovered the cluster from s3://b. Check the \
+                 applications, and then run `consul operator recover -acknowledge`",
+            ),
+            // The server that lags has not applied the acknowledgement.
+            (|facts| recovered(facts, 7), "INFO      leader"),
+            (|facts| facts.servers[1].recovery = None, "INFO      leader"),
+            (
+                |facts| facts.servers[1].recovery = Some(Err("denied".into())),
+                "UNCHECKED recovery: recoveries and their obstacles on s1: denied",
+            ),
+        ],
+    );
+
+    let mut facts = without_leader();
+    wrong_key(&mut facts, 1);
+    let findings = super::recovery::check(&facts);
+    let [finding] = &findings[..] else { panic!("{findings:#?}") };
+    assert_eq!(finding.severity, Severity::Critical);
+    assert!(finding.remedy.contains("`consul operator recover`"), "{finding}");
 }
 
 #[test]
@@ -444,9 +488,8 @@ fn a_majority_with_lost_tails_needs_a_recovery_and_no_data() {
     assert_first(
         &facts,
         &[
-            (|_| (), "run `consul operator recover -data-dir=DIR` on s0, whose log ends last"),
-            (|it| raft(it, 1).last_entry = (3, 5), "on s1, whose log ends last"),
-            (|it| stop(it, 0), "-data-dir=DIR` on each of them, also on s0 if you can"),
+            (|_| (), "may be lost. Run `consul operator recover` on a server"),
+            (|it| stop(it, 0), "Start s0 if you can, and run `consul operator recover`"),
             (
                 |it| {
                     raft(it, 0).tail_lost = true;

@@ -296,9 +296,10 @@ impl Operation {
             | Self::Upgrade
             | Self::Capacity
             | Self::Top(_)
+            | Self::RecoveryStatus
             | Self::CompareStates
             | Self::AutopilotHealth => permissions.require(Resource::Operator, b"", Access::Read),
-            Self::RaftRemovePeer(_) | Self::TransferLeader(_) => {
+            Self::RaftRemovePeer(_) | Self::TransferLeader(_) | Self::AcknowledgeRecoveries => {
                 permissions.require(Resource::Operator, b"", Access::Write)
             }
             Self::Keyring(verb) | Self::PoolKeyring { verb, .. } => {

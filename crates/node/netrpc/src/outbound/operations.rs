@@ -85,6 +85,9 @@ pub(super) async fn operate(
         Operation::Upgrade => return Err(server.unsupported("steps of an upgrade")),
         Operation::Capacity => return Err(server.unsupported("reports of the capacity")),
         Operation::Top(_) => return Err(server.unsupported("samples of requests")),
+        Operation::RecoveryStatus | Operation::AcknowledgeRecoveries => {
+            return Err(server.unsupported("records of recoveries"));
+        }
         Operation::Limits => return Err(server.unsupported("limits of lanes")),
         Operation::Backup(_) => return Err(server.unsupported("verdicts on backups")),
         Operation::RunExternalChecks(_) | Operation::UnattendedChecks => {
