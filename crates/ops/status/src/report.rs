@@ -97,6 +97,9 @@ pub async fn collect(client: &Client, remedy: Remedy) -> Result<Report> {
         within(TIMEOUT, capacity(client, options)),
         ask(client.agent_doctor::<Vec<Finding>>()),
     );
+    if let Some(finding) = leader.as_ref().err().and_then(waiting) {
+        return Ok(Report { problems: vec![finding], ..Report::default() });
+    }
     let leader = match leader {
         Err(error) if members.is_err() && findings.is_err() => return Err(error),
         leader => leader,
@@ -146,12 +149,29 @@ pub async fn collect(client: &Client, remedy: Remedy) -> Result<Report> {
 
 /// Returns the finding for an agent that can't tell who leads. That request needs no token, and any server answers it.
 pub fn no_server(error: &anyhow::Error) -> Option<Finding> {
+    if let Some(finding) = waiting(error) {
+        return Some(finding);
+    }
     let client::Error::Unexpected { code: 500.., .. } = error.downcast_ref::<client::Error>()?
     else {
         return None;
     };
     let finding = Critical.finding("servers", format!("this agent reaches no server: {error:#}"));
     Some(finding.remedy("Check that the servers run, and that their RPC port is open. Meanwhile DNS has only stale answers. The agent's log has a diagnosis"))
+}
+
+/// Returns the finding for a server that waits for a cluster. It answers with 503 and one line, which says what to do.
+fn waiting(error: &anyhow::Error) -> Option<Finding> {
+    let client::Error::Unexpected { code: 503, body } = error.downcast_ref::<client::Error>()?
+    else {
+        return None;
+    };
+    let reason = body.trim();
+    // The page of a proxy is no reason.
+    if reason.lines().count() != 1 || reason.starts_with('<') {
+        return None;
+    }
+    Some(Critical.finding("agent", format!("it serves no requests: {reason}")))
 }
 
 async fn ask<T>(request: impl Future<Output = Result<T, client::Error>>) -> Result<T> {

@@ -167,3 +167,28 @@ fn a_full_cluster_is_reported_once_in_the_words_of_the_doctor() {
     let screen = run(&changes, "pretty").stdout;
     assert!(screen.ends_with("of 100.0 MiB)\n\nCRITICAL  capacity: app/\n"), "{screen}");
 }
+
+#[test]
+fn a_server_that_waits_for_a_cluster_says_why() {
+    let mock = MockAgent::tcp(|_| MockResponse::status(503, "2 of 3 servers have met\n"));
+    for command in ["status", "doctor"] {
+        let (status, printed) = mock.run(command, "");
+        let line = "CRITICAL  agent: it serves no requests: 2 of 3 servers have met\n";
+        assert!(status == 2 && printed.ends_with(line), "{command}: {status} {printed}");
+    }
+}
+
+#[test]
+fn a_server_without_a_leader_shows_why_it_does_not_recover() {
+    let found = json!({"Severity": "critical", "Check": "recovery", "Message": "on s1: no store", "Remedy": ""});
+    let changes = json!({
+        "/v1/status/leader": "",
+        "/v1/operator/autopilot/state": 500,
+        "/v1/operator/backup": 500,
+        "/v1/health/services": 500,
+        "/v1/agent/doctor": [found],
+    });
+    let printed = run(&changes, "pretty");
+    assert_eq!(printed.status, 2);
+    assert!(printed.stdout.contains("CRITICAL  recovery: on s1: no store"), "{printed:?}");
+}
