@@ -2,8 +2,11 @@
 //!
 //! After a scheme and host, a path may follow, below which a proxy serves the API.
 
+use std::net::IpAddr;
 use std::path::PathBuf;
 use std::str::FromStr;
+
+use reqwest::Url;
 
 use crate::Error;
 
@@ -37,6 +40,16 @@ impl Address {
         };
         let after_ipv6 = address.split('/').next()?.rsplit(']').next()?;
         (!after_ipv6.contains(':')).then_some(port)
+    }
+
+    /// Returns whether it is a unix socket or a loopback address.
+    pub(crate) fn is_local(&self) -> bool {
+        if matches!(self, Self::Unix(_)) {
+            return true;
+        }
+        let Ok(url) = Url::parse(&self.base()) else { return false };
+        let host = url.host_str().unwrap_or_default().trim_matches(['[', ']']);
+        host == "localhost" || host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
     }
 
     /// The scheme and authority of a URL to this address.
@@ -100,6 +113,23 @@ impl FromStr for Address {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_sockets_and_loopback_addresses_are_local() {
+        for (text, expected) in [
+            ("unix:///run/consul.sock", true),
+            (":8500", true),
+            ("127.0.0.2:8500", true),
+            ("https://[::1]:8501", true),
+            ("http://localhost/consul", true),
+            ("10.0.0.1:8500", false),
+            ("localhost.example:8500", false),
+            ("127.0.0.1.example:8500", false),
+            ("http://proxy.example/127.0.0.1", false),
+        ] {
+            assert_eq!(text.parse::<Address>().unwrap().is_local(), expected, "{text}");
+        }
+    }
 
     #[test]
     fn reads_every_form() {

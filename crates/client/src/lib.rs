@@ -63,6 +63,7 @@ mod lock;
 mod operator;
 mod options;
 mod path;
+mod recovery;
 mod registration;
 mod request;
 mod retry;

@@ -208,6 +208,12 @@ impl Client {
         self.config.address.implied_port()
     }
 
+    /// Returns whether the network can't read a request: it stays on this machine, or has TLS with a verified certificate.
+    pub fn is_confidential(&self) -> bool {
+        let Config { address, tls, .. } = &self.config;
+        address.is_local() || (matches!(address, Address::Https(_)) && !tls.skip_verification)
+    }
+
     /// Returns why the last request of this client or a clone got no response, if the cause is a common one.
     pub fn connection_fault(&self) -> Option<ConnectionFault> {
         *self.fault.lock()

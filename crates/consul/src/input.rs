@@ -1,5 +1,7 @@
 //! Data on the command line: the text itself, `@` and the name of a file, or `-` for standard input.
 
+pub(crate) mod question;
+
 use std::io::Read;
 
 use anyhow::{Result, anyhow};

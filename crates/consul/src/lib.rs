@@ -18,7 +18,7 @@
 //! | `history` | points, refusals and differences |
 //! | `events` | the filters of an event |
 //! | `child` | child processes and their supervisor |
-//! | `input` | data from an argument, a file or standard input |
+//! | `input` | data from an argument, a file or standard input; questions |
 //! | `http` | the client of an agent; the runtime and its signals |
 //! | `output` | JSON, tables, progress and new secrets |
 //! | `outcome` | exit statuses, failures and their hints |

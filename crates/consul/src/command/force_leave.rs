@@ -30,7 +30,7 @@ pub(super) const SYNTAX: Syntax = Syntax {
 
 /// The member has left gossip, and a leader finishes the removal as soon as there is one.
 const NO_LEADER: &str = "Warning: the cluster has no leader, so the node stays in the catalog, and a server keeps its vote, \
-    until one is elected. If a majority of the servers is lost for good, see `consul operator recover -help`.";
+    until one is elected. If a majority of the servers is lost for good, run `consul operator recover` on a remaining one.";
 
 pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, Failure> {
     let [node] = &parsed.arguments[..] else {

@@ -297,7 +297,12 @@ fn requests(method: &str, path: &str) -> Option<Vec<(Kind, Request)>> {
             vec![send("POST", &format!("{path}?kind=rpc&address=127.0.0.1:1"), "")]
         }
         ("POST", "/v1/operator/raft/transfer-leader") => vec![send("POST", path, "")],
-        ("PUT", "/v1/operator/upgrade/finish") => vec![send("PUT", path, "")],
+        (
+            "PUT",
+            "/v1/operator/upgrade/finish"
+            | "/v1/operator/recovery"
+            | "/v1/operator/recovery/acknowledge",
+        ) => vec![send("PUT", path, "")],
         ("PUT", "/v1/operator/generation/keep") => {
             vec![send("PUT", &format!("{path}?id=00000000"), "")]
         }

@@ -22,6 +22,7 @@ pub mod health;
 pub mod history;
 pub mod kv_replication;
 pub mod lanes;
+pub mod recovery;
 pub mod snapshot;
 pub mod summary;
 pub mod takeover;

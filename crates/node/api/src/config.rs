@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use agent::SharedToken;
 use bodies::agent::Finding;
+use bodies::recovery::{RecoveryPlan, RecoveryRequest};
 use bodies::summary::StatusReport;
 use futures::future::BoxFuture;
 use model::Text;
@@ -48,6 +49,10 @@ pub struct Config {
     pub readiness: Option<Readiness>,
     /// Acts on `/v1/operator/generation/keep`. Default: none, as on a client agent.
     pub keep_generation: Option<KeepGeneration>,
+    /// Checks the token of `/v1/operator/recovery`. Default: none, as on a client agent.
+    pub authorize_recovery: Option<AuthorizeRecovery>,
+    /// Acts on `/v1/operator/recovery`. Default: none, as on an agent that is no server or has no data directory.
+    pub recover: Option<Recover>,
     /// Maximum size of a JSON body, in bytes. Default: 2 MiB, enough for the largest valid transaction.
     pub json_bytes_max: usize,
     /// Maximum size of a key's value, in bytes. Default: 512 KiB.
@@ -96,6 +101,14 @@ pub type Readiness = Arc<dyn Fn() -> BoxFuture<'static, Result<(), String>> + Se
 pub type KeepGeneration =
     Arc<dyn Fn(String) -> BoxFuture<'static, Result<Vec<String>, String>> + Send + Sync>;
 
+/// Succeeds if the token may recover the cluster. It must not need a leader.
+pub type AuthorizeRecovery =
+    Arc<dyn Fn(Text) -> BoxFuture<'static, Result<(), model::Error>> + Send + Sync>;
+
+/// Returns the plan of a recovery, and starts it if the request names it. An error is the text of the refusal.
+pub type Recover =
+    Arc<dyn Fn(RecoveryRequest) -> BoxFuture<'static, Result<RecoveryPlan, String>> + Send + Sync>;
+
 /// The source of the files below `/ui/`.
 #[derive(Debug, Clone)]
 pub enum UiFiles {
@@ -143,6 +156,8 @@ impl Default for Config {
             own_caller: None,
             readiness: None,
             keep_generation: None,
+            authorize_recovery: None,
+            recover: None,
             value_bytes_max: model::VALUE_MAX,
             txn_bytes_max: None,
             restrictions: Restrictions::default(),

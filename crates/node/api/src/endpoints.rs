@@ -31,6 +31,7 @@ pub(crate) fn fuzz(bytes: &[u8]) {
     let _ = operator::autopilot::decode_config(bytes);
     let _ = operator::lanes::decode_limits(bytes);
     operator::backup::fuzz(bytes);
+    let _ = operator::recovery::decode_request(bytes);
     let _ = operator::takeover::decode_change(bytes, 0);
     operator::authority::fuzz(bytes);
     agent::definition::fuzz(bytes);

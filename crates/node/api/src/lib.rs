@@ -78,7 +78,8 @@ use agent::Agent;
 use rpc::Cluster;
 
 pub use config::{
-    Config, Diagnose, KeepGeneration, Readiness, ReportStatus, TryConnection, UiFiles,
+    AuthorizeRecovery, Config, Diagnose, KeepGeneration, Readiness, Recover, ReportStatus,
+    TryConnection, UiFiles,
 };
 pub use endpoints::acl::why::verdict_body;
 pub use endpoints::agent::handover::{Directories, Handover, HandoverError, Successor};

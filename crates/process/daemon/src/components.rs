@@ -176,6 +176,10 @@ fn api_config(
     }
     config.tracer = tracer;
     config.keep_generation = node.role.server().cloned().map(keep_generation);
+    config.authorize_recovery = node.role.server().cloned().map(authorize_recovery);
+    if let Some(recovery) = node.recovery.clone() {
+        config.recover = Some(Arc::new(move |request| recovery.request(request)));
+    }
     config.diagnose = Some(examiner.into_endpoint());
     config.try_connection =
         trial::endpoint(settings, tls, &node.network.lan, node.network.wan.as_ref());
@@ -191,6 +195,14 @@ fn keep_generation(server: Arc<Server>) -> api::KeepGeneration {
             let id = id.parse::<protocol::GenerationId>().map_err(|error| error.to_string())?;
             server.keep_generation(id).await.map_err(|error| error.to_string())
         })
+    })
+}
+
+/// Returns a server's check of the token of `/v1/operator/recovery`.
+fn authorize_recovery(server: Arc<Server>) -> api::AuthorizeRecovery {
+    Arc::new(move |token| {
+        let server = Arc::clone(&server);
+        Box::pin(async move { server.authorize_recovery(token).await })
     })
 }
 

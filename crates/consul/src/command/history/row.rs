@@ -3,7 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use backup::history::ShownPoint;
+use client::bodies::recovery::RecordedRecovery;
 use client::history::{Change, Gap, KeyCount, Kind, RecordId};
+use serde::Deserialize as _;
 use serde_json::Value;
 use telemetry::escape;
 
@@ -200,11 +202,28 @@ fn label(change: &Change) -> Option<String> {
         Kind::AuthMethod => &["Type"],
         Kind::Token => &["Description"],
         Kind::History => &["Origin", "Name", "Prefix"],
-        Kind::Kv | Kind::Node | Kind::Service | Kind::Check | Kind::Operator | Kind::Trust => &[],
+        Kind::Trust => return recovery_label(change.before.as_ref(), change.after.as_ref()),
+        Kind::Kv | Kind::Node | Kind::Service | Kind::Check | Kind::Operator => &[],
     };
     let image = change.after.as_ref().or(change.before.as_ref())?;
     let text = fields.iter().find_map(|name| image.get(name).and_then(Value::as_str))?;
     (!text.is_empty()).then(|| text.to_owned())
+}
+
+/// Describes the change of a row of the authority, if it records or acknowledges a recovery.
+fn recovery_label(before: Option<&Value>, after: Option<&Value>) -> Option<String> {
+    let recoveries = |image: &Value| {
+        Vec::<RecordedRecovery>::deserialize(&image["Recoveries"]).unwrap_or_default()
+    };
+    let (before, after) = (recoveries(before?), recoveries(after?));
+    let newest = after.last()?;
+    if before.iter().all(|known| known.attempt != newest.attempt) {
+        Some(format!("{} recovered the cluster from {}", newest.node, newest.source))
+    } else if before != after {
+        Some("recoveries were acknowledged".to_owned())
+    } else {
+        None
+    }
 }
 
 /// Prints the table. All lists are sorted from the newest. Each gap is a row in its place, and so is each restore, which
@@ -243,5 +262,29 @@ pub(super) fn print(
     }
     if rows.iter().any(|row| row.head.author.is_none()) {
         console.eprintln("Authors are shown only to a token with acl = \"read\".");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_recovery_and_its_acknowledgement_are_told_from_other_changes_of_their_row() {
+        let row = |acknowledged: bool| {
+            let recovery = json!({"Attempt": "a", "Node": "s1", "Source": "s3://b", "Acknowledged": acknowledged});
+            json!({"Datacenter": "dc1", "Recoveries": [recovery]})
+        };
+        let plain = json!({"Datacenter": "dc1"});
+        for (before, after, expected) in [
+            (plain.clone(), row(false), Some("s1 recovered the cluster from s3://b")),
+            (row(false), row(true), Some("recoveries were acknowledged")),
+            (row(false), row(false), None),
+            (plain.clone(), plain, None),
+        ] {
+            assert_eq!(recovery_label(Some(&before), Some(&after)).as_deref(), expected);
+        }
     }
 }

@@ -62,6 +62,8 @@ const ROUTES: &[(&str, &str, &str)] = &[
     ("PUT", "/v1/operator/backup", ""),
     ("PUT", "/v1/operator/generation/keep", "id"),
     ("PUT", "/v1/operator/limits", ""),
+    ("PUT", "/v1/operator/recovery", ""),
+    ("PUT", "/v1/operator/recovery/acknowledge", ""),
     ("PUT", "/v1/operator/upgrade/finish", ""),
     ("PUT", "/v1/operator/keyring", ""),
     ("DELETE", "/v1/operator/keyring", ""),

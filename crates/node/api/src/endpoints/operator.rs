@@ -19,6 +19,7 @@ pub(crate) mod comparison;
 pub(crate) mod generation;
 pub(crate) mod kv_replication;
 pub(crate) mod lanes;
+pub(crate) mod recovery;
 pub(crate) mod takeover;
 pub(crate) mod top;
 pub(crate) mod upgrade;

@@ -247,6 +247,8 @@ pub(super) const ROUTES: &[Route] = &[
     route(Put, Exact("/v1/operator/generation/keep"), Write, operator::generation::keep),
     route(Get, Exact("/v1/operator/limits"), Read, operator::lanes::limits),
     route(Put, Exact("/v1/operator/limits"), Write, operator::lanes::set_limits),
+    route(Put, Exact("/v1/operator/recovery"), Write, operator::recovery::recover),
+    route(Put, Exact("/v1/operator/recovery/acknowledge"), Write, operator::recovery::acknowledge),
     route(Get, Exact("/v1/operator/takeover"), Read, operator::takeover::status),
     route(Put, Exact("/v1/operator/takeover"), Write, operator::takeover::set),
     route(Get, Exact("/v1/operator/top"), Read, operator::top::sample),

@@ -117,6 +117,7 @@ pub(crate) fn response(name: &str, meta: &Meta) -> FakeResponse {
         "acl-replication" => return FakeResponse::Operate(acl_replication(rest)),
         "current-acl" => return crate::acl_fixtures::response(rest, meta),
         "history" => return crate::history_fixtures::response(rest, meta),
+        "recoveries" => return crate::recovery_fixtures::acknowledged(),
         "done" => return FakeResponse::Operate(OperationResponse::Nothing),
         "fired" => return FakeResponse::Operate(OperationResponse::Fired(rest.parse().unwrap())),
         "archive" => return FakeResponse::Save(*meta, archive(rest)),

@@ -13,6 +13,7 @@ mod history_fixtures;
 mod near;
 mod openapi;
 mod read_headers;
+mod recovery_fixtures;
 mod released;
 mod scripts;
 mod ui;

@@ -185,6 +185,7 @@ fn set(config: &mut Config, meta: &mut Meta, peers: &mut Peers, rest: &str) {
                 Box::pin(async move { if is_reached { Ok(()) } else { Err(failure.into()) } })
             }));
         }
+        "recovery" => crate::recovery_fixtures::set(config, value),
         "rival" => {
             let rivals = vec![value.to_owned()];
             config.keep_generation = Some(std::sync::Arc::new(move |id| {

@@ -1,24 +1,20 @@
 //! What a restore does only with consent: it takes a file that is known to be wrong, and it revives deleted tokens.
 
-use std::io::{self, IsTerminal as _};
-
-use anyhow::{Context as _, Result, anyhow, bail, ensure};
+use anyhow::{Context as _, Result, anyhow, ensure};
 use client::{RestoreOptions, RestoreReview};
 use model::{RestorePart, Section};
 use snapshots::seal::Identities;
 use snapshots::{Credentials, TokenRule, View};
-use wording::{labeled, printable};
+use wording::printable;
 
 use crate::backups::point;
 use crate::backups::source::{IdentityFiles, SnapshotCopy};
 use crate::console::Console;
 use crate::flags::flags;
+use crate::input::question::{self, is_affirmed};
 
 /// The most tokens that a question names.
 const NAMED_MAX: usize = 20;
-
-/// The most bytes of an answer.
-const ANSWER_MAX: usize = 100;
 
 flags! {
     /// Flags that give or deny the consent.
@@ -55,8 +51,7 @@ impl Consent {
 
 /// Returns whether a person can answer questions.
 pub(super) fn can_ask(identities: &IdentityFiles, console: &Console<'_>) -> bool {
-    let reads_input = console.input_keys.is_some() || identities.is_input_taken;
-    console.stderr_is_terminal && !reads_input && io::stdin().is_terminal()
+    !identities.is_input_taken && question::can_ask(console)
 }
 
 /// Asks about what the servers have found and no flag has decided, and puts the answers into `options`.
@@ -90,21 +85,6 @@ pub(super) fn ask(
         options.revive_deleted_tokens = is_affirmed(question, console)?;
     }
     Ok(())
-}
-
-fn is_affirmed(question: &str, console: &mut Console<'_>) -> Result<bool> {
-    let _ = write!(console.stderr, "{question} [y/N] ").and_then(|()| console.stderr.flush());
-    let (mut answer, mut byte) = (Vec::new(), [0]);
-    // A buffer would take the answer to the next question too.
-    while byte != *b"\n" {
-        if answer.len() > ANSWER_MAX || console.stdin.read_exact(&mut byte).is_err() {
-            // The question has not ended its line.
-            console.eprintln("");
-            bail!(labeled!("the question got no answer; nothing was changed"));
-        }
-        answer.extend(byte);
-    }
-    Ok(matches!(&answer.trim_ascii().to_ascii_lowercase()[..], b"y" | b"yes"))
 }
 
 /// Prints what the servers would object to and leave out, for a dry run. Returns the snapshot as they would restore it.

@@ -7,6 +7,7 @@ use bodies::authority::{
     AdminToken, Authority, AuthorityRoot, CreatedJoinToken, JoinAddresses, JoinAddressesInput,
     JoinToken, JoinTokenInput, JoinedNode,
 };
+use bodies::recovery::RecordedRecovery;
 use http_server::Response;
 use model::trust::{
     Enrollment, JoinRole, NewJoinToken, TrustRequest, TrustResponse, TrustRow, TrustStatus,
@@ -213,6 +214,10 @@ impl Encode for TrustRow {
                 o.field("Datacenter", &cluster.datacenter).field("Servers", &cluster.servers);
                 if !cluster.addresses.is_empty() {
                     o.field("Addresses", &cluster.addresses);
+                }
+                if !cluster.recoveries.is_empty() {
+                    let recoveries = cluster.recoveries.iter().map(RecordedRecovery::from);
+                    o.field("Recoveries", &Serialized(Vec::from_iter(recoveries)));
                 }
             }),
             Self::JoinToken(token) => Serialized(JoinToken::from(token)).encode(out),

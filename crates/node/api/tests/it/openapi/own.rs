@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use bodies::{
     acl, agent, authority, backup, capacity, comparison, generation, health, history,
-    kv_replication, lanes, snapshot, summary, takeover, top, upgrade,
+    kv_replication, lanes, recovery, snapshot, summary, takeover, top, upgrade,
 };
 use schemars::generate::SchemaSettings;
 use schemars::transform::{RecursiveTransform, ReplaceBoolSchemas};
@@ -46,6 +46,7 @@ pub(crate) fn requests() -> Vec<Body> {
         body::<history::HistoryConfig>(),
         body::<history::Purge>(),
         body::<lanes::LimitsInput>(),
+        body::<recovery::RecoveryRequest>(),
         body::<takeover::TakeoverInput>(),
     ]
 }
@@ -81,6 +82,8 @@ pub(crate) fn responses() -> Vec<Body> {
         body::<history::Reverted>(),
         body::<kv_replication::KvReplication>(),
         body::<lanes::Limits>(),
+        body::<recovery::RecordedRecovery>(),
+        body::<recovery::RecoveryPlan>(),
         body::<snapshot::RestoreReport>(),
         body::<snapshot::RestoreReview>(),
         body::<summary::KeySummaries>(),
