@@ -211,9 +211,10 @@ impl Command {
         Self::new(&rtt::SYNTAX, rtt::run),
         Self::new(&services::DEREGISTER, services::deregister),
         Self::new(&services::REGISTER, services::register),
-        Self::new(&setup::INIT, setup::init),
-        Self::new(&setup::JOIN, setup::join),
-        Self::new(&setup::RESTORE, setup::restore),
+        Self::new(&setup::init::SYNTAX, setup::init::run),
+        Self::new(&setup::join::SYNTAX, setup::join::run),
+        Self::new(&setup::restore::SYNTAX, setup::restore::run),
+        Self::new(&setup::secrets::SYNTAX, setup::secrets::run),
         Self::new(&snapshot::agent::SYNTAX, snapshot::agent::run),
         Self::new(&snapshot::build::BUILD, snapshot::build::build),
         Self::new(&snapshot::configure::CONFIGURE, snapshot::configure::configure),
@@ -379,7 +380,8 @@ const GROUPS: &[Group] = &[
     Group {
         name: "setup",
         summary: "Make, join or rebuild a cluster on this machine",
-        about: "Set this machine up with one command. Run it with sudo. It is safe to repeat, also after an interruption.",
+        about: "Set this machine up with one command, which needs sudo, or make the secrets for all machines. Each command is \
+                safe to repeat, also after an interruption.",
     },
     Group {
         name: "snapshot",

@@ -286,6 +286,7 @@ mod tests {
             ("setup init", &["-no-backup", "-address=no name"]),
             ("setup join", &["/nonexistent"]),
             ("setup restore", &[]),
+            ("setup secrets", &[]),
             ("snapshot agent", &["-config-file=/nonexistent.json"]),
             ("snapshot build", &["-at=latest", "/nonexistent", "/nonexistent/b"]),
             ("snapshot configure", &[&flag, "-retain=1"]),

@@ -196,9 +196,6 @@ mod tests {
             "lock",
             "login",
             "logout",
-            "setup init",
-            "setup join",
-            "setup restore",
             "snapshot agent",
         ];
         for syntax in outline().commands {

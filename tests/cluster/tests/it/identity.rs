@@ -55,6 +55,7 @@ scripts!(eviction);
 scripts!(lasting);
 scripts!(copies);
 scripts!(listeners);
+scripts!(setup_lasting);
 
 /// Relays `RELAY_PORT` to the server port, but hangs up on our protocol for certificates, as HashiCorp's servers do.
 fn relay_like_hashicorp() -> String {

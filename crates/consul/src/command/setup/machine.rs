@@ -2,32 +2,33 @@
 
 use std::collections::BTreeMap;
 use std::fs::{self, DirBuilder};
-use std::io::{ErrorKind, Write as _};
+use std::io::{self, ErrorKind};
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
-use std::process::Stdio;
-use std::time::Duration;
 
-use anyhow::{Context as _, Result, anyhow, bail, ensure};
+use anyhow::{Context as _, Result, anyhow, ensure};
 use authority::directory::{Directory, Identity};
-use config::{Arguments, Host, Settings};
+use config::{Arguments, Format, Host, Settings};
 use doctor::Severity::{Critical, Warning};
 use platform::file::{Readers, replace};
-use tokio::time::timeout;
 use wire::shell::quote;
 use wording::labeled;
 
 use super::account::Account;
-use super::secrets;
+use super::changes::Changes;
+use super::child::Child;
+use super::handover;
+use super::other_files::OtherFiles;
+use super::role::{FILE, HEADER, Role};
 use crate::console::Console;
 use crate::flags::{Parsed, flags};
 use crate::http::block_on;
-use crate::outcome::{OK, Status};
+use crate::output;
 use crate::service_env::{self, CONFIG_DIR};
 use crate::startup::step::Step;
 
 flags! {
-    /// Flags of all commands of `setup`.
+    /// Flags of the commands that set a machine up.
     pub(super) struct MachineFlags {
         /// Directory for the file setup.hcl. [default: /etc/consul.d]
         config_dir: Option<String> as "path",
@@ -48,50 +49,31 @@ flags! {
 const DATA_DIR: &str = "/var/lib/consul";
 const USER: &str = "consul";
 
-const FILE: &str = "setup.hcl";
-
-/// The first line of the file, by which it is known as this command's.
-const HEADER: &str =
-    "# Written by 'consul setup'. Put your own settings into other files of this directory.\n";
-
 /// The path that systemd gives a service; see systemd.exec(5).
 const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
-/// What the file says about the agent.
-pub(super) struct Role {
-    pub(super) is_server: bool,
-    /// The hosts of the servers.
-    pub(super) addresses: Vec<String>,
-    /// The stores of the cluster.
-    pub(super) stores: Vec<String>,
-}
-
 pub(super) struct Machine {
-    config_dir: PathBuf,
+    pub(super) config_dir: PathBuf,
     pub(super) data_dir: PathBuf,
     node: Option<String>,
     bind: Option<String>,
     pub(super) is_dry_run: bool,
+    /// Whether standard output is for JSON alone.
+    prints_json: bool,
     /// Whether the packages' service runs the agent.
-    has_service: bool,
+    pub(super) has_service: bool,
     /// The service's user, if this process may act for it.
     account: Option<Account>,
     /// The service's variables, from `consul.env`.
-    variables: BTreeMap<String, String>,
-}
-
-/// A command of this program that runs as the service would.
-pub(super) struct Child {
-    command: tokio::process::Command,
-    /// Its user, if that is not this process's.
-    account: Option<Account>,
-    input: String,
-    limit: Option<Duration>,
+    pub(super) variables: BTreeMap<String, String>,
+    /// What `setup.hcl` said when this command began.
+    pub(super) earlier: Role,
+    pub(super) others: OtherFiles,
 }
 
 impl Machine {
-    /// Fails if the settings are invalid, or the file is another's.
-    pub(super) fn new(parsed: &Parsed, role: &Role, console: &Console<'_>) -> Result<Self> {
+    /// Fails if a configuration file is invalid, or `setup.hcl` is another's.
+    pub(super) fn new(parsed: &Parsed, console: &Console<'_>) -> Result<Self> {
         let MachineFlags { config_dir, data_dir, node, bind, dry_run, no_start } =
             MachineFlags::read(parsed);
         let absolute = |given: Option<String>, default: &str| {
@@ -106,35 +88,30 @@ impl Machine {
         let has_service = is_default && !no_start && Path::new("/run/systemd/system").is_dir();
         ensure!(is_root || !has_service, labeled!("run this command with sudo"));
         let account = platform::account(USER).filter(|_| is_root).map(|it| Account::new(USER, it));
-        let caller = || secrets::caller(console).map(|it| Account::new(&it.0.to_string(), it));
+        let caller = || handover::caller(console).map(|it| Account::new(&it.0.to_string(), it));
         let account = account.or_else(caller);
         let variables = service_env::read(&config_dir).map_err(|error| {
             let path = config_dir.join(service_env::FILE_NAME);
             anyhow!("Error reading {}: {}", path.display(), gocompat::reason(&error))
         })?;
-        let this = Self {
+        Ok(Self {
+            earlier: read_role(&config_dir.join(FILE))?,
+            others: OtherFiles::read(&config_dir)?,
             config_dir,
             data_dir,
             node,
             bind,
             is_dry_run: dry_run,
+            prints_json: output::json_is_chosen(parsed),
             has_service,
             account,
             variables,
-        };
-        let path = this.config_dir.join(FILE);
-        match fs::read(&path) {
-            Ok(text) if !text.starts_with(HEADER.as_bytes()) => {
-                bail!(labeled!(
-                    "{} is not from 'consul setup'; give it another name",
-                    path.display()
-                ))
-            }
-            Err(error) if error.kind() != ErrorKind::NotFound => {
-                bail!("Error reading {}: {}", path.display(), gocompat::reason(&error))
-            }
-            _ => this.settings(role).map(|_| this),
-        }
+        })
+    }
+
+    /// Returns a role with the name and the address of the flags.
+    pub(super) fn role(&self, is_server: bool) -> Role {
+        Role { is_server, node: self.node.clone(), bind: self.bind.clone(), ..Role::default() }
     }
 
     pub(super) fn identity(&self) -> Result<Option<Identity>> {
@@ -147,51 +124,21 @@ impl Machine {
             .is_ok_and(|it| matches!(it.try_lock_shared(), Err(fs::TryLockError::WouldBlock)))
     }
 
-    /// Returns the text of the file.
-    fn text(&self, Role { is_server, addresses, stores }: &Role) -> String {
-        // JSON is HCL too, apart from the templates in its texts.
-        let value = |it: serde_json::Value| {
-            it.to_string().replace("\",\"", "\", \"").replace("${", "\\u0024{")
-        };
-        let mut text = format!("{HEADER}\nserver = {is_server}\n");
-        for (key, given) in [("node_name", &self.node), ("bind_addr", &self.bind)] {
-            text.extend(given.as_deref().map(|it| format!("{key} = {}\n", value(it.into()))));
-        }
-        if !addresses.is_empty() {
-            text += &format!(
-                "\n# Where the servers find each other.\nretry_join = {}\n",
-                value(addresses[..].into())
-            );
-        }
-        if !stores.is_empty() {
-            text += &format!(
-                "\n# The stores that this server may use.\nbackup {{\n  allow = {}\n}}\n",
-                value(stores[..].into())
-            );
-        }
-        if *is_server {
-            text += "\n# Other machines reach the API over HTTPS. Plain HTTP and DNS stay local.\naddresses {\n  https = \"0.0.0.0\"\n}\n";
-        }
-        text
+    /// Returns whether the files named a join token when this command began.
+    pub(super) fn has_token(&self) -> bool {
+        self.earlier.unattended.is_some() || self.others.with_join_token().is_some()
     }
 
-    /// Returns the configuration files, apart from this command's.
-    fn other_files(&self) -> Vec<PathBuf> {
-        let entries = fs::read_dir(&self.config_dir).into_iter().flatten().flatten();
-        let is_read = |it: &PathBuf| {
-            it.extension().is_some_and(|it| it == "hcl" || it == "json") && it.is_file()
-        };
-        let mut files = Vec::from_iter(entries.map(|it| it.path()).filter(is_read));
-        files.retain(|it| !it.ends_with(FILE));
-        files.sort();
-        files
+    /// Returns whether an agent runs with such files. Without an identity, it waits for its cluster.
+    pub(super) fn runs_with_token(&self) -> bool {
+        self.has_token() && self.is_running()
     }
 
     /// Returns the settings that the agent will have.
     pub(super) fn settings(&self, role: &Role) -> Result<Settings> {
         let mut arguments = Arguments {
-            sources: self.other_files(),
-            hcl: vec![self.text(role)],
+            sources: self.others.paths().map(Path::to_owned).collect(),
+            hcl: vec![role.text(&self.others)],
             ..Arguments::default()
         };
         arguments
@@ -201,17 +148,7 @@ impl Machine {
         config::load(arguments, &Host::detect()).map_err(|error| labeled!("{error}"))
     }
 
-    /// Runs the doctor on a machine without a cluster, and fails at a critical finding.
-    pub(super) fn check(&self, role: &Role, console: &mut Console<'_>) -> Result<()> {
-        let mut settings = self.settings(role)?;
-        let wanted = &settings.identity;
-        ensure!(
-            !wanted.enrolls() && !wanted.auto_encrypt,
-            labeled!(
-                "a file in {} has init, a join token or auto_encrypt; remove that setting",
-                self.config_dir.display()
-            )
-        );
+    pub(super) fn ensure_stopped(&self) -> Result<()> {
         ensure!(
             !self.is_running(),
             labeled!(
@@ -219,8 +156,28 @@ impl Machine {
                 self.data_dir.display()
             )
         );
+        Ok(())
+    }
+
+    /// Runs the doctor on a machine without a cluster, and fails at a critical finding.
+    pub(super) fn check(&self, role: &Role, console: &mut Console<'_>) -> Result<()> {
+        let mut settings = self.settings(role)?;
+        let wanted = &settings.identity;
+        let has_stray_token = wanted.has_join_token() && role.unattended.is_none();
         ensure!(
-            !data_dir::has_log(&self.data_dir),
+            !wanted.init && !has_stray_token && !wanted.auto_encrypt,
+            labeled!(
+                "a file in {} has init, a join token or auto_encrypt; remove that setting",
+                self.config_dir.display()
+            )
+        );
+        let is_waiting = role.unattended.is_some() && self.runs_with_token();
+        if !is_waiting {
+            self.ensure_stopped()?;
+        }
+        // An agent that waits may get its cluster at any moment.
+        ensure!(
+            is_waiting || !data_dir::has_log(&self.data_dir),
             labeled!(
                 "{} has the data of another cluster; move its contents away, and repeat this command",
                 self.data_dir.display()
@@ -241,78 +198,49 @@ impl Machine {
     }
 
     /// Prints what a real run would write.
-    pub(super) fn show(&self, role: &Role, console: &mut Console<'_>) -> Status {
+    pub(super) fn show(&self, role: &Role, console: &mut Console<'_>) {
         let path = self.config_dir.join(FILE);
         console.println(format_args!(
             "The checks of this machine have passed. {} would be:\n\n{}",
             path.display(),
-            self.text(role)
+            role.text(&self.others)
         ));
-        OK
     }
 
     /// Returns the ids of the service's user and of its group.
-    fn ids(&self) -> Option<(u32, u32)> {
+    pub(super) fn ids(&self) -> Option<(u32, u32)> {
         self.account.as_ref().map(|it| (it.user, it.group))
     }
 
     /// Gives the service's user a directory that is missing or empty.
-    fn hand_over(&self, dir: &Path) -> Result<()> {
-        let work = || {
-            if let Some(parent) = dir.parent() {
-                DirBuilder::new().recursive(true).mode(0o755).create(parent)?;
-            }
-            DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
-            let is_empty = fs::read_dir(dir)?.flatten().all(|it| it.file_name() == "lost+found");
-            match self.ids() {
-                Some((user, group)) if is_empty && fs::metadata(dir)?.uid() != user => {
-                    std::os::unix::fs::chown(dir, Some(user), Some(group))
+    pub(super) fn hand_over(&self, dir: &Path, changes: &mut Changes) -> Result<()> {
+        let mut work = || -> io::Result<()> {
+            if !dir.is_dir() {
+                if let Some(parent) = dir.parent() {
+                    DirBuilder::new().recursive(true).mode(0o755).create(parent)?;
                 }
-                _ => Ok(()),
+                DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
+                changes.add(dir);
             }
+            let is_empty =
+                fs::read_dir(dir)?.flatten().all(|entry| entry.file_name() == "lost+found");
+            if let Some((user, group)) = self.ids()
+                && is_empty
+                && fs::metadata(dir)?.uid() != user
+            {
+                std::os::unix::fs::chown(dir, Some(user), Some(group))?;
+                changes.add(dir);
+            }
+            Ok(())
         };
         work().map_err(|error| {
             anyhow!("Error preparing {}: {}", dir.display(), gocompat::reason(&error))
         })
     }
 
-    pub(super) fn create_data_dir(&self) -> Result<()> {
-        self.hand_over(&self.data_dir)
-    }
-
-    /// Fails if a directory among the stores is in the wrong place, or can't be created.
-    pub(super) fn check_places(&self, stores: &[String]) -> Result<()> {
-        for store in stores.iter().map(Path::new).filter(|store| store.is_absolute()) {
-            let shown = store.display();
-            ensure!(
-                !store.starts_with(&self.data_dir),
-                labeled!("{shown} is inside the data directory, and would be lost with it")
-            );
-            ensure!(
-                store.exists() || store.parent().is_some_and(Path::is_dir),
-                labeled!("the directory above {shown} is missing; is it mounted?")
-            );
-        }
-        Ok(())
-    }
-
-    pub(super) fn prepare_stores(
-        &self,
-        stores: &[String],
-        console: &mut Console<'_>,
-    ) -> Result<()> {
-        self.check_places(stores)?;
-        for store in stores.iter().map(Path::new).filter(|store| store.is_absolute()) {
-            if !store.exists() {
-                console.eprintln(format_args!(
-                    "Warning: creating {}; all servers must share it, and it must outlive them",
-                    store.display()
-                ));
-            }
-            // A share may refuse root. The test of a write tells whether that matters.
-            let _ = self.hand_over(store);
-        }
-        Ok(())
+    pub(super) fn create_config_dir(&self) -> Result<()> {
+        let created = DirBuilder::new().recursive(true).mode(0o755).create(&self.config_dir);
+        created.map_err(|error| write_error(&self.config_dir, &error))
     }
 
     /// Returns what a failed test of a store needs.
@@ -340,7 +268,10 @@ impl Machine {
         }
         command.envs(&self.variables);
         command.args(arguments).env_remove("CONSUL_JOIN_TOKEN").env_remove("NOTIFY_SOCKET");
-        Child { command: command.into(), account, input: String::new(), limit: None }
+        if self.prints_json {
+            command.stdout(io::stderr());
+        }
+        Child::new(command, account)
     }
 
     /// Returns an agent that ends after this step of its start.
@@ -351,27 +282,34 @@ impl Machine {
             "agent".to_owned(),
             format!("-setup-step={}", step.name()),
             format!("-data-dir={}", self.data_dir.display()),
-            format!("-hcl={}", self.text(role)),
+            format!("-hcl={}", role.text(&self.others)),
         ];
-        words.extend(self.other_files().iter().map(|it| format!("-config-file={}", it.display())));
+        words.extend(self.others.paths().map(|path| format!("-config-file={}", path.display())));
         self.child(&[&words, flags].concat(), inherits)
     }
 
+    /// Returns whether `setup.hcl` has the text of this role.
+    pub(super) fn has_file(&self, role: &Role) -> bool {
+        let text = role.text(&self.others);
+        fs::read(self.config_dir.join(FILE)).is_ok_and(|found| found == text.as_bytes())
+    }
+
     /// Writes the file. One with another text, which an operator may have edited, gets a numbered name.
-    pub(super) fn write_file(&self, role: &Role, console: &mut Console<'_>) -> Result<()> {
-        let (path, text) = (self.config_dir.join(FILE), self.text(role));
-        if fs::read(&path).is_ok_and(|it| it == text.as_bytes()) {
+    pub(super) fn write_file(
+        &self,
+        role: &Role,
+        changes: &mut Changes,
+        console: &mut Console<'_>,
+    ) -> Result<()> {
+        if self.has_file(role) {
             return Ok(());
         }
-        let mut work = || {
-            DirBuilder::new().recursive(true).mode(0o755).create(&self.config_dir)?;
-            secrets::keep_numbered(&path, console)?;
-            replace(&path, text.as_bytes(), Readers::Owner)?;
-            fs::set_permissions(&path, std::os::unix::fs::PermissionsExt::from_mode(0o644))
-        };
-        work().map_err(|error| {
-            anyhow!("Error writing {}: {}", path.display(), gocompat::reason(&error))
-        })?;
+        let (path, text) = (self.config_dir.join(FILE), role.text(&self.others));
+        self.create_config_dir()?;
+        handover::keep_numbered(&path, console)
+            .and_then(|()| replace(&path, text.as_bytes(), Readers::All))
+            .map_err(|error| write_error(&path, &error))?;
+        changes.add(&path);
         console.println(format_args!("Wrote {}", path.display()));
         if !role.stores.is_empty() {
             console
@@ -380,81 +318,38 @@ impl Machine {
         Ok(())
     }
 
-    /// Starts the service, or says how to start the agent. Returns whether it runs.
-    pub(super) fn start(&self, console: &mut Console<'_>) -> Result<bool> {
-        if !self.has_service {
-            let [config, data] = [&self.config_dir, &self.data_dir]
-                .map(|it| quote(&it.to_string_lossy()).into_owned());
-            let user = if self.ids().is_some() && self.ids() == platform::account(USER) {
-                format!(" as the user {USER}")
-            } else {
-                String::new()
-            };
-            console.println(format_args!(
-                "Start the agent{user} with:\n  consul agent -config-dir={config} -data-dir={data}"
-            ));
-            return Ok(false);
-        }
-        let started = std::process::Command::new("systemctl")
-            .args(["enable", "--quiet", "--now", "consul"])
-            .stdin(Stdio::null())
-            .status();
-        let is_started = started.context("Error running systemctl")?.success();
-        ensure!(
-            is_started,
-            labeled!(
-                "the service doesn't start. See 'journalctl -u consul', and then repeat this command. \
-                 If you have installed the program without a package, add -no-start"
-            )
-        );
-        Ok(true)
+    /// Says how to start the agent without the service.
+    pub(super) fn print_command_line(&self, console: &mut Console<'_>) {
+        let [config, data] = [&self.config_dir, &self.data_dir]
+            .map(|dir| quote(&dir.to_string_lossy()).into_owned());
+        let user = if self.ids().is_some() && self.ids() == platform::account(USER) {
+            format!(" as the user {USER}")
+        } else {
+            String::new()
+        };
+        console.println(format_args!(
+            "Start the agent{user} with:\n  consul agent -config-dir={config} -data-dir={data}"
+        ));
     }
 }
 
-impl Child {
-    pub(super) fn with_input(self, input: String) -> Self {
-        Self { input, ..self }
-    }
+/// Reads what `setup.hcl` says, if it exists.
+fn read_role(path: &Path) -> Result<Role> {
+    let shown = path.display();
+    let text = match fs::read(path) {
+        Ok(text) => text,
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Role::default()),
+        Err(error) => return Err(anyhow!("Error reading {shown}: {}", gocompat::reason(&error))),
+    };
+    ensure!(
+        text.starts_with(HEADER.as_bytes()),
+        labeled!("{shown} is not from 'consul setup'; give it another name")
+    );
+    let document = config::decode_as(&text, Format::Hcl)
+        .map_err(|why| labeled!("{shown} is invalid; mend or remove it: {why}"))?;
+    Ok(Role::of(&document))
+}
 
-    /// Passes a join token, which a command line would show to every user.
-    pub(super) fn with_token(mut self, token: &str, limit: Duration) -> Self {
-        self.command.env("CONSUL_JOIN_TOKEN", token);
-        Self { limit: Some(limit), ..self }
-    }
-
-    fn spawn(mut self) -> Result<tokio::process::Child> {
-        let command = self.command.kill_on_drop(true);
-        let spawned = match &self.account {
-            Some(account) => account.spawn(command),
-            None => command.spawn(),
-        };
-        spawned.context("Error starting this program again")
-    }
-
-    /// Runs it, and returns what it has said if it fails. Its step must be a [quoted](Step::is_quoted) one.
-    pub(super) fn failure(mut self) -> Result<Option<String>> {
-        self.command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
-        let output = block_on(async { Ok(self.spawn()?.wait_with_output().await?) })?;
-        let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
-        Ok((!output.status.success()).then(|| said.trim().to_owned()))
-    }
-
-    /// Runs it. It prints its own messages.
-    pub(super) fn run(mut self) -> Result<()> {
-        let (reader, mut writer) = std::io::pipe()?;
-        let (input, limit) = (std::mem::take(&mut self.input), self.limit);
-        self.command.stdin(reader);
-        block_on(async {
-            let mut child = self.spawn()?;
-            // A child that has failed doesn't read.
-            let _ = writer.write_all(input.as_bytes());
-            drop(writer);
-            let ended = timeout(limit.unwrap_or(Duration::MAX), child.wait()).await;
-            let status = ended.map_err(|_| {
-                labeled!("no server has admitted this machine; mend that, and repeat this command")
-            })??;
-            ensure!(status.success(), "Mend that, and repeat this command");
-            Ok(())
-        })
-    }
+pub(super) fn write_error(path: &Path, error: &io::Error) -> anyhow::Error {
+    anyhow!("Error writing {}: {}", path.display(), gocompat::reason(error))
 }

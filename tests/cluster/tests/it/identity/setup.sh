@@ -49,11 +49,20 @@ echo mine > admin.env
 interrupted 'store recovery.key s1 s1/identity s1.d/setup.hcl server.token' init -backup="$PWD/store" "${servers[@]}"
 prints '^mine$' cat admin.env.~1~
 [ "$(stat -c %a admin.env recovery.key server.token | sort -u)" = 600 ]
+# A second run brings back no file that was moved away.
+mkdir vault
+mv admin.env recovery.key server.token vault
+[ "$(consul setup init "${flags[@]}" -format=json -backup="$PWD/store" "${servers[@]}" | jq .Changed)" = false ]
+for file in admin.env recovery.key server.token; do
+  [ ! -e "$file" ]
+  mv "vault/$file" .
+done
 fails 'without the store' consul setup init "${flags[@]}" -backup="$PWD/other"
 fails '' grep -q init s1.d/setup.hcl
 # shellcheck disable=SC1091
 . ./admin.env
 place s2 2
+fails 'needs a lasting token' consul setup join "${flags[@]}" -voters=3 server.token
 fails 'no server can be reached' consul setup join "${flags[@]}" server.token
 boot s1
 eventually consul snapshot status
@@ -83,7 +92,8 @@ cd staging || exit
 place copy 9
 fails 'is running.* add -clone' consul setup restore "${flags[@]}" -dry-run -identity=../recovery.key ../store
 fails 'needs -clone' consul setup restore "${flags[@]}" -skip-prefix=kept ../store
-consul setup restore "${flags[@]}" -clone -skip-prefix=kept -identity=../recovery.key ../store
+# The notices of the child are not among the JSON.
+[ "$(consul setup restore "${flags[@]}" -format=json -clone -skip-prefix=kept -identity=../recovery.key ../store | jq -c .Changed 2>&1)" = true ]
 fails '' grep store copy.d/setup.hcl
 fails '' cmp admin.env ../admin.env
 cd ..
