@@ -1,28 +1,19 @@
-# Three servers in a cluster with its own authority, which back themselves up (docs/reference/packages.md).
-# Name your copy of the image below. Make a key, keep it outside of Kubernetes, and name the store:
+# Three servers with the same settings, in a cluster with its own authority, which back themselves up (docs/reference/packages.md).
+# Name your copy of the image below. Make the secrets, keep a copy outside of Kubernetes, and name the store:
 #
-#   consul keygen -snapshot -save-secret=recovery.key
+#   consul setup secrets -address=consul-servers.consul.svc
 #   kubectl create namespace consul
-#   kubectl -n consul create secret generic consul-backup --from-literal=STORE=s3://bucket/prod --from-literal=RECIPIENT=age1... \
+#   kubectl -n consul create secret generic consul-server --from-file=server.token --from-file=recovery.key
+#   kubectl -n consul create secret generic consul-backup --from-literal=STORE=s3://bucket/prod \
 #     --from-literal=AWS_REGION=... --from-literal=AWS_ACCESS_KEY_ID=... --from-literal=AWS_SECRET_ACCESS_KEY=...
 #   kubectl -n consul apply -f consul.yaml
 #
-# When consul-0 is ready, save the management token, since only its volume has it:
+# Apply it within a day, since the token founds no cluster afterwards. A pod that is not ready says in its log what it waits for.
+# Pods that have lost their volumes join again, or recover the cluster from its backup. Client agents need client.token.
 #
-#   kubectl -n consul exec consul-0 -- dash -c '. /consul/data/admin.env && echo "$CONSUL_HTTP_TOKEN"' > admin.token
-#   admin() { kubectl -n consul exec -i svc/consul -- dash -ac 'read -r CONSUL_HTTP_TOKEN; consul "$@"' - "$@" < admin.token; }
-#
-# Then give the others a join token. It also keeps consul-0 from ever making a second cluster, so don't delete it.
-# A server that has lost its volume needs a new one in the same secret.
-#
-#   admin join-token create -server -uses=2 -address=consul-servers > token
-#   kubectl -n consul create secret generic consul-join --from-file=token
-#   admin snapshot status
-#
-# After the loss of all volumes, give consul-0 the key (docs/guides/recover.md). When it is ready, delete that secret,
-# and replace consul-join as above.
-#
-#   kubectl -n consul create secret generic consul-restore --from-file=recovery.key && kubectl -n consul delete pod consul-0
+#   . ./admin.env
+#   admin() { echo "$CONSUL_HTTP_TOKEN" | kubectl -n consul exec -i svc/consul -- dash -ac 'read -r CONSUL_HTTP_TOKEN; consul "$@"' - "$@"; }
+#   admin status
 #
 # Drains wait until the other servers are ready. Deleting a pod doesn't, so ask first. A change of this file restarts no pod,
 # so delete each in turn after you apply it. Begin with a pod that is not ready, if there is one:
@@ -30,6 +21,26 @@
 #   for pod in consul-2 consul-1 consul-0; do
 #     admin operator can-stop $pod -wait=5m && kubectl -n consul delete pod $pod || break
 #   done
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: consul
+data:
+  server.hcl: |
+    server          = true
+    voters          = 3
+    join_token_file = "/consul/secrets/server.token"
+
+    # With this key, a server can read the whole backup. For a person to decide on a recovery, remove the block and the key.
+    recovery {
+      after         = "2m"
+      identity_file = "/consul/secrets/recovery.key"
+    }
+
+    client_addr = "0.0.0.0"
+    dual_stack  = true
+    ui_config { enabled = true }
+---
 apiVersion: v1
 kind: Service
 metadata:
@@ -85,7 +96,7 @@ metadata:
 spec:
   serviceName: consul-servers
   replicas: 3
-  # After an outage, no server is ready before a second one runs.
+  # No server is ready before the others run: all three found or recover the cluster, and two end an outage.
   podManagementPolicy: Parallel
   # With Parallel, a rolling update would stop a server while another is down. The null removes the default of an existing set.
   updateStrategy: {type: OnDelete, rollingUpdate: null}
@@ -116,22 +127,14 @@ spec:
         - name: consul
           image: consul-rs:0.8.0
           args:
-            - dash
-            - -c
-            - |
-              if [ "$POD_NAME" = consul-0 ] && [ -s /consul/restore/recovery.key ]; then
-                set -- -init -restore="$STORE" -identity=/consul/restore/recovery.key
-              elif [ "$POD_NAME" = consul-0 ] && [ ! -s /consul/join/token ]; then
-                set -- -init -backup="$STORE" -backup-encrypt-to="$RECIPIENT"
-              else
-                set -- -join-token-file=/consul/join/token
-              fi
-              # Clients that ask the service `consul` find its names in the certificate.
-              service=consul.$NAMESPACE
-              names="\"consul\", \"$service\", \"$service.svc\", \"$service.svc.cluster.local\""
-              exec consul _entrypoint agent -server "$@" -node="$POD_NAME" -bind="$POD_IP" -client=0.0.0.0 \
-                -retry-join=consul-servers -retry-interval=2s -ui -hcl="auto_encrypt { dns_san = [$names] }" \
-                -hcl="dual_stack = true"
+            - agent
+            - -node=$(POD_NAME)
+            - -bind=$(POD_IP)
+            - -backup=$(STORE)
+            # Clients that ask the service `consul` find its names in the certificate.
+            - >-
+              -hcl=auto_encrypt { dns_san = ["consul", "consul.$(NAMESPACE)", "consul.$(NAMESPACE).svc",
+              "consul.$(NAMESPACE).svc.cluster.local"] }
           envFrom:
             - secretRef: {name: consul-backup}
           env:
@@ -150,15 +153,7 @@ spec:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
             capabilities: {drop: [ALL]}
-          # A server listens only once it has its join token.
-          startupProbe:
-            httpGet: {scheme: HTTPS, port: https, path: /v1/status/leader}
-            periodSeconds: 2
-            failureThreshold: 1800
-          livenessProbe:
-            httpGet: {scheme: HTTPS, port: https, path: /v1/status/leader}
-            timeoutSeconds: 5
-            failureThreshold: 6
+          # It has no probe that restarts it: a server that waits for others or recovers has no HTTPS, for however long that takes.
           # A server is ready when it votes and has caught up. Evictions of the others wait for that.
           readinessProbe:
             httpGet: {scheme: HTTPS, port: https, path: /v1/agent/ready}
@@ -167,16 +162,17 @@ spec:
           volumeMounts:
             - {name: data, mountPath: /consul/data}
             - {name: tmp, mountPath: /tmp}
-            - {name: join, mountPath: /consul/join, readOnly: true}
-            - {name: restore, mountPath: /consul/restore, readOnly: true}
+            - {name: config, mountPath: /consul/config, readOnly: true}
+            - {name: secrets, mountPath: /consul/secrets, readOnly: true}
       volumes:
         # Commands that read a backup keep its state here.
         - name: tmp
           emptyDir: {}
-        - name: join
-          secret: {secretName: consul-join, optional: true}
-        - name: restore
-          secret: {secretName: consul-restore, optional: true}
+        - name: config
+          configMap: {name: consul}
+        - name: secrets
+          # 288 is the mode 0440.
+          secret: {secretName: consul-server, defaultMode: 288}
   volumeClaimTemplates:
     - metadata:
         name: data

@@ -7,18 +7,20 @@ mod compose;
 mod kubernetes;
 mod site;
 
+use std::fs;
+
 use serde_json::Value;
 
 use self::site::Site;
 
-/// Returns the documents of a file in `packaging/`.
+/// Returns the documents of a file in `packaging/`, with the least delay of a recovery.
 fn documents(text: &str) -> Vec<Value> {
-    serde_saphyr::from_str_multiple::<Value, _>(text).unwrap()
+    serde_saphyr::from_str_multiple::<Value, _>(&text.replace(r#""2m""#, r#""60s""#)).unwrap()
 }
 
-/// Returns a manifest whose rebuild waits for no heartbeat, since the tests begin it right after the loss.
-fn assuming_loss(manifest: &str) -> String {
-    manifest.replace("-init -restore=", "-init -assume-lost -restore=")
+/// Returns whether to try the loss of all volumes, whose recovery begins only after a minute.
+fn tries_recovery() -> bool {
+    testkit::size(false, true)
 }
 
 fn text(value: &Value) -> &str {
@@ -29,12 +31,24 @@ fn list(value: &Value) -> &[Value] {
     value.as_array().map_or(&[], Vec::as_slice)
 }
 
-/// Returns a new key of the backup, and its recipient.
-fn recovery_key() -> (String, String) {
-    let key = harness::output(harness::command(cluster::program()).args(["keygen", "-snapshot"]));
-    let key = key.unwrap().out;
-    let recipient = key.lines().find_map(|it| it.strip_prefix("# public key: ")).unwrap().into();
-    (key, recipient)
+/// Makes the secrets as the first lines of a manifest say, in the volume `secrets`. Returns the servers' name.
+fn make_secrets(site: &mut Site, manifest: &str) -> String {
+    let found = manifest.lines().find_map(|line| line.split_once(" setup secrets -address="));
+    let (_, name) = found.unwrap();
+    let dir = site.volume("secrets").to_owned();
+    let mut command = harness::command(cluster::program());
+    command.args(["setup", "secrets", "-address", name]).current_dir(&dir);
+    let made = harness::output(&mut command).unwrap();
+    assert_eq!(made.code, 0, "{}", made.err);
+    let admin = fs::read_to_string(dir.join("admin.env")).unwrap();
+    site.token = admin.split('\'').nth(1).unwrap().to_owned();
+    name.to_owned()
+}
+
+/// Copies a file of [`make_secrets`] into a volume.
+fn copy_secret(site: &mut Site, file: &str, volume: &str) {
+    let source = site.volume("secrets").join(file);
+    fs::copy(source, site.volume(volume).join(file)).unwrap();
 }
 
 /// Waits until three servers vote, a container takes a write, and that is in the backup. All earlier ones must be there.

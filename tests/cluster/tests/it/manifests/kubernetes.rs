@@ -6,7 +6,9 @@ use std::net::Ipv4Addr;
 use serde_json::Value;
 
 use super::site::{HOST, Site, Spec};
-use super::{assuming_loss, bucket, check_cluster, documents, list, recovery_key, text};
+use super::{
+    bucket, check_cluster, copy_secret, documents, list, make_secrets, text, tries_recovery,
+};
 
 const MANIFEST: &str = include_str!("../../../../../packaging/kubernetes/consul.yaml");
 const PODS: [&str; 3] = ["consul-0", "consul-1", "consul-2"];
@@ -14,9 +16,20 @@ const PODS: [&str; 3] = ["consul-0", "consul-1", "consul-2"];
 struct StatefulSet {
     site: Site,
     spec: Value,
+    /// The name of the headless service, which the tokens have.
+    name: String,
     /// The secret `consul-backup`.
     backup: Vec<(String, String)>,
     addresses: [Ipv4Addr; 3],
+}
+
+/// Replaces each `$(NAME)`, as a kubelet does in a container's arguments.
+fn expand(word: &str, variables: &[(String, String)]) -> String {
+    let mut word = word.to_owned();
+    for (name, value) in variables {
+        word = word.replace(&format!("$({name})"), value);
+    }
+    word
 }
 
 impl StatefulSet {
@@ -28,7 +41,7 @@ impl StatefulSet {
     fn create(&mut self, pod: usize) {
         self.addresses[pod] = self.site.new_address();
         let known = self.addresses.into_iter().filter(|it| !it.is_unspecified());
-        self.site.set_names(known.map(|it| (it, text(&self.spec["serviceName"]).to_owned())));
+        self.site.set_names(known.map(|it| (it, self.name.clone())));
         let container = self.container();
         assert_eq!(container["envFrom"][0]["secretRef"]["name"], "consul-backup");
         let variables = list(&container["env"]).iter().map(|it| {
@@ -43,16 +56,20 @@ impl StatefulSet {
         let mounts = list(&container["volumeMounts"]).iter().map(|it| {
             let mut volumes = list(&self.spec["template"]["spec"]["volumes"]).iter();
             let volume = match volumes.find(|volume| volume["name"] == it["name"]) {
-                Some(volume) if volume["emptyDir"].is_null() => {
+                Some(volume) if volume["secret"].is_object() => {
                     text(&volume["secret"]["secretName"]).to_owned()
+                }
+                Some(volume) if volume["configMap"].is_object() => {
+                    text(&volume["configMap"]["name"]).to_owned()
                 }
                 Some(_) | None => format!("{}-{}", text(&it["name"]), PODS[pod]),
             };
             (volume, text(&it["mountPath"]).to_owned(), it["readOnly"] == true)
         });
+        let env = Vec::from_iter(variables.chain(self.backup.clone()));
         let spec = Spec {
-            args: list(&container["args"]).iter().map(|it| text(it).to_owned()).collect(),
-            env: variables.chain(self.backup.clone()).collect(),
+            args: list(&container["args"]).iter().map(|word| expand(text(word), &env)).collect(),
+            env,
             mounts: mounts.collect(),
             is_read_only: container["securityContext"]["readOnlyRootFilesystem"] == true,
             always_restarts: true,
@@ -60,16 +77,14 @@ impl StatefulSet {
         self.site.start(PODS[pod], spec, self.addresses[pod]);
     }
 
-    /// Waits until a pod passes its probes. Like a kubelet, it verifies no certificate.
+    /// Waits until a pod passes its probe. Like a kubelet, it verifies no certificate.
     fn wait_until_ready(&mut self, pod: usize) {
-        for probe in ["startupProbe", "livenessProbe", "readinessProbe"] {
-            let get = &self.container()[probe]["httpGet"];
-            let mut ports = list(&self.container()["ports"]).iter();
-            let port = &ports.find(|it| it["name"] == get["port"]).unwrap()["containerPort"];
-            let (scheme, path) = (text(&get["scheme"]), text(&get["path"]));
-            let url = format!("{scheme}://{}:{port}{path}", self.addresses[pod]);
-            self.curl(&["--insecure", &url]);
-        }
+        let get = &self.container()["readinessProbe"]["httpGet"];
+        let mut ports = list(&self.container()["ports"]).iter();
+        let port = &ports.find(|port| port["name"] == get["port"]).unwrap()["containerPort"];
+        let (scheme, path) = (text(&get["scheme"]), text(&get["path"]));
+        let url = format!("{scheme}://{}:{port}{path}", self.addresses[pod]);
+        self.curl(&["--insecure", &url]);
     }
 
     fn curl(&mut self, arguments: &[&str]) {
@@ -80,16 +95,6 @@ impl StatefulSet {
         });
     }
 
-    /// Has a ready pod make a join token, and puts it into its secret.
-    fn replace_join_token(&mut self, pod: usize) {
-        let mut comments = MANIFEST.lines().filter_map(|it| it.strip_prefix("#   admin "));
-        let command = comments.find_map(|it| it.strip_suffix(" > token")).unwrap();
-        let token = self.site.until(PODS[pod], &format!("consul {command}"));
-        let new = self.site.volume("consul-join").join("new");
-        fs::write(&new, token).unwrap();
-        fs::rename(&new, new.with_file_name("token")).unwrap();
-    }
-
     fn check(&mut self, writes: &mut Vec<&'static str>, step: &'static str) {
         (0..PODS.len()).for_each(|pod| self.wait_until_ready(pod));
         check_cluster(&mut self.site, PODS[0], writes, step);
@@ -98,11 +103,10 @@ impl StatefulSet {
 
 #[test]
 fn the_pods_survive_restarts_new_addresses_and_the_loss_of_volumes() {
-    Site::run(|site| {
-        let (bucket, (key, recipient)) = (bucket::start(HOST), recovery_key());
+    Site::run(|mut site| {
+        let bucket = bucket::start(HOST);
         let backup = [
             ("STORE", "s3://bucket/prod"),
-            ("RECIPIENT", &recipient),
             ("AWS_S3_ENDPOINT", &bucket.url()),
             ("AWS_REGION", "us-east-1"),
             ("AWS_ACCESS_KEY_ID", "id"),
@@ -111,14 +115,31 @@ fn the_pods_survive_restarts_new_addresses_and_the_loss_of_volumes() {
         ]
         .map(|(name, value)| (name.to_owned(), value.to_owned()))
         .to_vec();
-        let found =
-            documents(&assuming_loss(MANIFEST)).into_iter().find(|it| it["kind"] == "StatefulSet");
-        let (spec, addresses) = (found.unwrap()["spec"].clone(), [Ipv4Addr::UNSPECIFIED; 3]);
-        let (mut set, writes) = (StatefulSet { site, spec, backup, addresses }, &mut Vec::new());
+        let name = make_secrets(&mut site, MANIFEST);
+        for file in ["server.token", "recovery.key"] {
+            copy_secret(&mut site, file, "consul-server");
+        }
+        let documents = documents(MANIFEST);
+        let of_kind = |kind: &str| documents.iter().find(|found| found["kind"] == kind).unwrap();
+        let map = of_kind("ConfigMap");
+        for (file, content) in map["data"].as_object().unwrap() {
+            let path = site.volume(text(&map["metadata"]["name"])).join(file);
+            fs::write(path, text(content)).unwrap();
+        }
+        let spec = of_kind("StatefulSet")["spec"].clone();
+        let addresses = [Ipv4Addr::UNSPECIFIED; 3];
+        let mut set = StatefulSet { site, spec, name, backup, addresses };
+        let writes = &mut Vec::new();
+
+        // A server that waits for the others is not ready. They must be created and find it, and nothing may restart it.
+        let headless = of_kind("Service");
+        assert_eq!(set.name, format!("{}.consul.svc", text(&headless["metadata"]["name"])));
+        assert_eq!(headless["spec"]["publishNotReadyAddresses"], true);
+        assert_eq!(set.spec["podManagementPolicy"], "Parallel");
+        for probe in ["startupProbe", "livenessProbe"] {
+            assert!(set.container()[probe].is_null(), "{probe}");
+        }
         (0..3).for_each(|pod| set.create(pod));
-        set.wait_until_ready(0);
-        set.site.read_token(PODS[0]);
-        set.replace_join_token(0);
         set.check(writes, "created");
 
         let root = set.site.volume("data-consul-0").join("identity/ca.pem");
@@ -130,8 +151,8 @@ fn the_pods_survive_restarts_new_addresses_and_the_loss_of_volumes() {
 
         // It needs temporary files, and the root is read-only.
         let variables = set.backup.iter().map(|(name, value)| format!("export {name}='{value}'; "));
-        let rehearse = format!("echo '{key}' | consul snapshot rehearse -identity=- $STORE");
-        set.site.until(PODS[1], &(String::from_iter(variables) + &rehearse));
+        let rehearse = "consul snapshot rehearse -identity=/consul/secrets/recovery.key $STORE";
+        set.site.until(PODS[1], &(String::from_iter(variables) + rehearse));
 
         // Kubernetes' own update of parallel pods doesn't wait for a server that is down.
         assert_eq!(set.spec["updateStrategy"]["type"], "OnDelete");
@@ -150,19 +171,15 @@ fn the_pods_survive_restarts_new_addresses_and_the_loss_of_volumes() {
         set.site.kill(PODS[0]);
         set.site.lose_volume("data-consul-0");
         set.create(0);
-        set.replace_join_token(1);
         set.check(writes, "replaced");
 
-        for pod in PODS {
-            set.site.kill(pod);
-            set.site.lose_volume(&format!("data-{pod}"));
+        if tries_recovery() {
+            for pod in PODS {
+                set.site.kill(pod);
+                set.site.lose_volume(&format!("data-{pod}"));
+            }
+            (0..3).for_each(|pod| set.create(pod));
+            set.check(writes, "recovered");
         }
-        let file = set.site.volume("consul-restore").join("recovery.key");
-        fs::write(&file, key).unwrap();
-        (0..3).for_each(|pod| set.create(pod));
-        set.wait_until_ready(0);
-        fs::remove_file(file).unwrap();
-        set.replace_join_token(0);
-        set.check(writes, "rebuilt");
     });
 }

@@ -187,11 +187,6 @@ impl Site {
         self.until_succeeds(script, |site| site.shell(name, script))
     }
 
-    /// Takes the management token from the container that has made the cluster.
-    pub(super) fn read_token(&mut self, name: &str) {
-        self.token = self.until(name, r#". /consul/data/admin.env && echo "$CONSUL_HTTP_TOKEN""#);
-    }
-
     fn restart_ended(&mut self) {
         let ended = self.containers.extract_if(.., |_, it| {
             let restarts =
