@@ -82,6 +82,11 @@ impl Consensus {
         self.fence_state().raise(Cause::Superseded(cause));
     }
 
+    /// Returns whether this server has been fenced off since its start.
+    pub fn is_fenced(&self) -> bool {
+        self.fence_state().is_raised()
+    }
+
     /// Returns a peer that has shown a recovery without this server since the last call; see [`Config::defers_fence`].
     pub fn take_recovery_witness(&self) -> Option<NodeId> {
         self.fence_state().witness.as_ref()?.lock().take()

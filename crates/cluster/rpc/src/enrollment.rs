@@ -288,7 +288,11 @@ async fn within<T>(limit: Duration, work: impl Future<Output = io::Result<T>>) -
     timeout(limit, work).await.map_err(|_| io::ErrorKind::TimedOut)?
 }
 
-async fn send(stream: &mut (impl AsyncWrite + Unpin), value: &impl Serialize) -> io::Result<()> {
+/// Sends a message.
+///
+/// # Errors
+/// If the connection fails.
+pub async fn send(stream: &mut (impl AsyncWrite + Unpin), value: &impl Serialize) -> io::Result<()> {
     let mut bytes = vec![0; 4];
     wire::compact::write_tagged(&mut bytes, value).map_err(io::Error::other)?;
     let length = u32::try_from(bytes.len() - 4).map_err(io::Error::other)?;
@@ -297,7 +301,11 @@ async fn send(stream: &mut (impl AsyncWrite + Unpin), value: &impl Serialize) ->
     stream.flush().await
 }
 
-async fn receive<T: DeserializeOwned>(
+/// Receives a message of at most `limit` bytes.
+///
+/// # Errors
+/// If the connection fails, or the message is too long or malformed.
+pub async fn receive<T: DeserializeOwned>(
     stream: &mut (impl AsyncRead + Unpin),
     limit: u32,
 ) -> io::Result<T> {

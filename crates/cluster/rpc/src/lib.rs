@@ -77,7 +77,8 @@ pub use handover::{
     Admission, HashicorpConnection, HashicorpHandler, HashicorpProtocol, Reservation,
 };
 pub use inbound::RequestPermit;
-pub use listener::{Listener, ListenerConfig};
+pub use listener::{Listener, ListenerConfig, MeetingHandler};
+pub use preface::MEETING;
 pub use liveness::{Delivery, Tracked};
 pub use pool::{Pool, PoolConfig};
 pub use proof::KeyProof;

@@ -23,7 +23,7 @@ use crate::frame::ByteBudget;
 use crate::handover::{Admission, HashicorpConnection, HashicorpHandler, HashicorpProtocol};
 use crate::inbound::{self, Shared};
 use crate::limits::{Budgets, ConnectionPermit, LimitReached, SourceLimits};
-use crate::preface::{ENROLLMENT, PROOF, Protocol, TLS};
+use crate::preface::{ENROLLMENT, MEETING, PROOF, Protocol, TLS};
 use crate::proof::KeyProof;
 use crate::revoked::{self, OnlyGeneration};
 use crate::{FeatureLevel, RpcHandler, enrollment, snapshots};
@@ -89,12 +89,16 @@ const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 /// The length of the accept queue; Linux's default maximum. Thousands of agents connect at once when another server fails.
 const BACKLOG: i32 = 4096;
 
+/// Serves a connection that has begun with [`MEETING`].
+pub type MeetingHandler = Arc<dyn Fn(TcpStream) -> BoxFuture<'static, ()> + Send + Sync>;
+
 /// Listens for connections of other members.
 pub struct Listener {
     socket: TcpListener,
     config: ListenerConfig,
     raft_runtime: Option<Handle>,
     hashicorp: Option<HashicorpHandler>,
+    meetings: Option<MeetingHandler>,
     proof: Option<KeyProof>,
 }
 
@@ -123,7 +127,7 @@ impl Listener {
         config: ListenerConfig,
     ) -> io::Result<Self> {
         let socket = TcpListener::from_std(sockets::tcp(address, families, BACKLOG, |_| Ok(()))?)?;
-        Ok(Self { socket, config, raft_runtime: None, hashicorp: None, proof: None })
+        Ok(Self { socket, config, raft_runtime: None, hashicorp: None, meetings: None, proof: None })
     }
 
     /// Moves the connections for Raft messages to this runtime after their handshake.
@@ -136,6 +140,12 @@ impl Listener {
     #[must_use]
     pub fn with_hashicorp(self, handler: HashicorpHandler) -> Self {
         Self { hashicorp: Some(handler), ..self }
+    }
+
+    /// Passes the connections of servers without a cluster to this handler. Without one they are closed.
+    #[must_use]
+    pub fn with_meetings(self, meetings: Option<MeetingHandler>) -> Self {
+        Self { meetings, ..self }
     }
 
     /// Answers callers that prove the gossip key, and refuses Raft messages of the others once `proof` is required.
@@ -178,7 +188,7 @@ impl Listener {
         tls: Option<Tls>,
         mut stop: BoxFuture<'static, ()>,
     ) {
-        let Self { socket, config, raft_runtime, hashicorp, proof } = self;
+        let Self { socket, config, raft_runtime, hashicorp, meetings, proof } = self;
         let handler = Arc::new(ConnectionHandler {
             shared: Arc::new(Shared::new(&config)),
             preface_timeout: config.preface_timeout,
@@ -186,6 +196,7 @@ impl Listener {
             rpc_handler,
             tls,
             hashicorp,
+            meetings,
             proof,
             last_rejection: Mutex::default(),
             raft_callers: Mutex::default(),
@@ -284,6 +295,7 @@ struct ConnectionHandler {
     preface_timeout: Duration,
     raft_runtime: Option<Handle>,
     hashicorp: Option<HashicorpHandler>,
+    meetings: Option<MeetingHandler>,
     proof: Option<KeyProof>,
     /// HashiCorp's servers whose Raft messages were logged.
     raft_callers: Mutex<BTreeSet<IpAddr>>,
@@ -345,6 +357,12 @@ impl ConnectionHandler {
         let Some(first) = self.read_byte(&mut stream).await? else {
             return Ok("no data received".to_owned());
         };
+        if first == MEETING {
+            if let Some(meet) = &self.meetings {
+                meet(stream).await;
+            }
+            return Ok("a meeting has ended".to_owned());
+        }
         if first == ENROLLMENT || first == HashicorpProtocol::InsecureCalls.byte() {
             let acceptor = self.tls.as_ref().and_then(Tls::applicant_acceptor);
             let acceptor =

@@ -12,6 +12,9 @@ pub(crate) const TLS: u8 = 3;
 /// The first byte of a connection for [enrollment](crate::enrollment); TLS follows.
 pub(crate) const ENROLLMENT: u8 = b'E';
 
+/// The first byte of a connection on which servers without a cluster meet. The crate `formation` has that protocol.
+pub const MEETING: u8 = b'M';
+
 /// The first byte of the [proof of the gossip key](crate::proof), after which the connection begins again.
 pub(crate) const PROOF: u8 = b'K';
 

@@ -17,6 +17,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
+use consensus::{Consensus, FenceCause};
 use gossip::{Gossip, Member, Status};
 use locks::Mutex;
 use model::Error;
@@ -71,7 +72,7 @@ pub enum KeepError {
 
 impl Generations {
     /// Reads the files of a server whose log has just been opened.
-    pub(crate) fn load(files: Files, consensus: &consensus::Consensus, now_ms: u64) -> Self {
+    pub(crate) fn load(files: Files, consensus: &Consensus, now_ms: u64) -> Self {
         let mut record = files.read();
         let has_log = consensus.status().last_log_index > 0;
         if record.is_fenced && !has_log {
@@ -153,6 +154,20 @@ impl Generations {
             *saved = content;
         }
         Ok(())
+    }
+
+    /// Stops this server, which gives up its history at its next start.
+    pub(crate) async fn fence(&self, consensus: &Consensus, cause: FenceCause) {
+        self.is_held.store(true, Ordering::Relaxed);
+        let former_size = consensus.status().voters.len().max(self.size_before_recovery());
+        {
+            let mut record = self.record.lock();
+            (record.is_fenced, record.former_size) = (true, former_size);
+        }
+        if let Err(error) = self.save().await {
+            tracing::warn!("cannot record that this server's generation has ended: {error}");
+        }
+        consensus.fence(cause);
     }
 
     fn hear(&self, new: Heard) {

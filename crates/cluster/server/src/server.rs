@@ -453,6 +453,21 @@ impl Server {
         Recoveries(Arc::clone(&self.core.trust))
     }
 
+    /// Returns this server's generation, if it has one.
+    pub fn generation(&self) -> Option<protocol::GenerationTag> {
+        self.core.generations.ranked()
+    }
+
+    /// Stops this server, which gives up its history at its next start, since it has agreed to a recovery from another source.
+    pub fn give_up_history(&self) -> BoxFuture<'_, ()> {
+        Box::pin(self.core.generations.fence(self.consensus(), consensus::FenceCause::Replaced))
+    }
+
+    /// Returns this server's own state, however old that is.
+    pub fn view(&self) -> state::View {
+        self.core.local.state.view()
+    }
+
     /// Returns this server's copy of the table of the certificate authority.
     pub fn trust(&self) -> state::TrustTable {
         self.core.local.state.view().trust().clone()

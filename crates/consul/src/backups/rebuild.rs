@@ -14,7 +14,7 @@ use backup::Location;
 use backup::history::At;
 use backup::rebuild::Wish;
 use backup::stores::StoreSettings;
-use formation::{Fetched, Heartbeats, State};
+use formation::{Fetched, Heartbeats, LatestRequest, State};
 use futures::FutureExt as _;
 use model::history::RecordId;
 use server_backup::BackupPlan;
@@ -46,8 +46,6 @@ pub(crate) struct Chosen {
     pub(crate) point: Option<(RecordId, String)>,
     /// The store that it is from.
     pub(crate) store: Option<StoreSettings>,
-    /// Whether a warning has said that later writes may exist.
-    has_doubts: bool,
 }
 
 /// The server that is to take the place of a lost cluster.
@@ -95,11 +93,11 @@ pub(crate) fn fetch_for_agent(
         keeps_added: flags.keep_later_settings,
         heartbeats: (!flags.assume_lost).then(|| Heartbeats::new(backup)),
     };
-    let Chosen { fetched, point, has_doubts, .. } =
+    let Chosen { fetched, point, .. } =
         fetch(&request, (!flags.clone).then_some(successor), console)?;
     if let Some((_, description)) = point {
         let why = match request.wish.is_latest() {
-            _ if has_doubts => "The backup may have a later state, as the warnings above say",
+            _ if fetched.has_doubts => "The backup may have a later state, as the warnings above say",
             true if backup::location::split_parameters(backup).1.contains("as_of=") => {
                 "That is the newest state in the bucket's versions up to the time of as_of"
             }
@@ -110,6 +108,17 @@ pub(crate) fn fetch_for_agent(
         console.println(format_args!("    {why}"));
     }
     Ok(fetched)
+}
+
+/// Fetches the latest state of a store for a recovery, which has watched the heartbeats itself.
+pub(crate) fn fetch_latest(request: LatestRequest<'_>, console: &mut Console<'_>) -> Result<Fetched> {
+    let LatestRequest { store, keys, settings, plan } = request;
+    let identity = Vec::from_iter(keys.is_some().then(|| "-".to_owned()));
+    let flags = RebuildFlags { identity, assume_lost: true, ..RebuildFlags::default() };
+    console.input_keys = keys;
+    let fetched = fetch_for_agent(store, &flags, (settings, plan), console);
+    console.input_keys = None;
+    fetched
 }
 
 /// Decrypts the snapshot that the request names, or builds the state of its store at the point.

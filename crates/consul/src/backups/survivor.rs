@@ -25,13 +25,7 @@ pub(crate) struct Survivor<'a> {
 
 impl Survivor<'_> {
     fn has(&self, head: &Head) -> bool {
-        if head.timeline != self.timeline.id {
-            return head.last.index < self.timeline.first_index;
-        }
-        match self.tail.first() {
-            Some(first) if first.index <= head.last.index => self.tail.contains(&head.last),
-            _ => head.last.index <= self.last.index,
-        }
+        head.is_reached_by(self.timeline, self.last, self.tail)
     }
 }
 

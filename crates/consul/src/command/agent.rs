@@ -2,8 +2,8 @@
 
 use anyhow::{Result, anyhow, ensure};
 use config::{Arguments, Host, Settings, keys};
-use formation::Preparation;
-use server_backup::Rebuild;
+use formation::{LatestRequest, Preparation};
+use server_backup::{Rebuild, StoreUse};
 use wording::label;
 
 use crate::backups::rebuild;
@@ -113,6 +113,9 @@ fn start(
         settings.diagnostics.warnings.push(format!("{NEEDS}, and are ignored"));
     }
     flags.check()?;
+    if step == Some(Step::Check(StoreUse::Found)) && settings.identity.init {
+        return http::block_on(formation::check_founding(&settings)).map(|()| 0);
+    }
     if let Some(Step::Check(wanted)) = step {
         return http::block_on(server_backup::check_stores(&settings, wanted)).map(|()| 0);
     }
@@ -131,6 +134,9 @@ fn start(
         let check = formation::check_rebuild(&settings, fetched, flags.clone, &skipped_prefixes);
         return http::block_on(check).map(|()| 0);
     }
+    if formation::resume(&settings, &mut |request| rebuild::fetch_latest(request, console))? {
+        settings = config::load(arguments.clone(), &Host::detect())?;
+    }
     if restores {
         formation::intend_rebuild(&settings)?;
     }
@@ -140,7 +146,8 @@ fn start(
     let fetch =
         || rebuild::fetch_for_agent(&restore, &flags, (&settings, backup.as_mut()), console);
     let fetched = preparation.is_rebuild().then(fetch).transpose()?;
-    if preparation.finish(fetched, skipped_prefixes, backup)? {
+    let mut fetch_latest = |request: LatestRequest<'_>| rebuild::fetch_latest(request, console);
+    if preparation.finish(fetched, skipped_prefixes, backup, &mut fetch_latest)? {
         settings = config::load(arguments.clone(), &Host::detect())?;
     }
     if step.is_some() {

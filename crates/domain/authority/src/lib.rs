@@ -14,6 +14,7 @@ mod earlier;
 pub mod gossip_keys;
 pub mod join_token;
 mod key;
+pub mod meeting;
 pub mod own_token;
 pub mod renewal;
 pub mod revocation;

@@ -19,11 +19,13 @@ pub enum ServerCall {
     History,
     /// The server's report for the doctor. The caller's name follows.
     Report,
+    /// A question of a server that has lost its leader.
+    Recovery,
 }
 
 impl ServerCall {
-    const ALL: [Self; 5] =
-        [Self::Generation, Self::StoreTrial, Self::StoreTests, Self::History, Self::Report];
+    const ALL: [Self; 6] =
+        [Self::Generation, Self::StoreTrial, Self::StoreTests, Self::History, Self::Report, Self::Recovery];
 
     /// Returns the call that a message makes; `None` for a message of Raft.
     pub fn of(message: &[u8]) -> Option<Self> {
@@ -38,6 +40,7 @@ impl ServerCall {
             Self::StoreTests => b"\0backups?tests\0",
             Self::History => b"\0history",
             Self::Report => b"\0report",
+            Self::Recovery => b"\0recovery",
         }
     }
 

@@ -34,7 +34,7 @@ pub use heartbeat::{Fingerprint, HEARTBEAT_INTERVAL, Heartbeat, Series};
 pub use history::Conflict;
 pub use hold::{Hold, HoldReason, Loss, find_holds, holds_to_record, much_larger};
 pub use listing::{Listed, NoteState, Rotator};
-pub use liveness::{Liveness, Watch};
+pub use liveness::{Monitor, Pulse};
 pub use location::Location;
 pub use metadata::{Depth, StoreMetadata};
 pub use name::{Name, ParseNameError};

@@ -17,7 +17,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::time::{Instant, sleep};
 
-use crate::heartbeat::{Fingerprint, Heartbeat};
+use crate::heartbeat::{Fingerprint, HEARTBEAT_INTERVAL, Heartbeat};
 use crate::stores::{Store, StoreError, StoredHeartbeat};
 
 /// The age at which the next beat is overdue. It exceeds the interval by enough for an election or a repeated request.
@@ -32,15 +32,36 @@ const POLL: Duration = Duration::from_secs(1);
 /// How often a look begins if a listed beat is gone, because its writer has just stored the next one.
 const LOOK_ATTEMPTS: u32 = 3;
 
-/// What one store shows of a cluster.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Liveness {
-    /// Its heartbeat has changed. The node that has written it is known unless the beat is damaged or already old.
-    Alive(Option<String>),
-    /// Its heartbeats have stopped.
-    Stopped,
-    /// The store has no heartbeat of it, which proves nothing.
-    Unknown,
+/// What one store shows of a cluster's life.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub enum Pulse {
+    /// The store has no heartbeat, which proves nothing.
+    #[default]
+    Missing,
+    /// It has only heartbeats of other clusters.
+    Foreign,
+    /// The heartbeat has changed. The node that has written it is known unless the beat is damaged or already old.
+    Moves(Option<String>),
+    /// It has not changed, but its next beat may still come.
+    Due,
+    /// It has stopped.
+    Stopped {
+        /// The least age of the last beat.
+        age: Duration,
+        /// The least time for which the cluster has not written one that was due.
+        quiet: Duration,
+    },
+}
+
+impl Pulse {
+    /// Returns the least time since the cluster's last sign of life; `None` without a heartbeat.
+    pub fn quiet(&self) -> Option<Duration> {
+        match self {
+            Self::Missing | Self::Foreign => None,
+            Self::Moves(_) | Self::Due => Some(Duration::ZERO),
+            Self::Stopped { quiet, .. } => Some(*quiet),
+        }
+    }
 }
 
 /// The newest beat of a series, as one look has found it.
@@ -64,81 +85,109 @@ impl Sighting {
     }
 }
 
-/// What two looks allow.
-#[derive(Debug, Clone, PartialEq, Eq)]
-enum Judgement {
-    Decided(Liveness),
-    /// A beat may still come within this time.
-    Wait(Duration),
+/// Returns the pulse for a beat that `last` has and `earlier` lacks, if there is one.
+fn find_new_beat(earlier: &[Sighting], last: &[Sighting]) -> Option<Pulse> {
+    let is_new = |sighting: &&Sighting| {
+        let before = earlier.iter().find(|before| before.stored.series == sighting.stored.series);
+        before.is_none_or(|before| sighting.differs_from(before))
+    };
+    let heartbeat = last.iter().find(is_new)?.content.as_deref().and_then(Heartbeat::decode);
+    Some(Pulse::Moves(heartbeat.map(|beat| beat.node)))
 }
 
-/// Compares two looks at one cluster's heartbeats, between which `watched` has passed.
-fn judge(first: &[Sighting], last: &[Sighting], watched: Duration) -> Judgement {
-    let mut wait = Duration::ZERO;
-    for sighting in last {
-        let earlier = first.iter().find(|earlier| earlier.stored.series == sighting.stored.series);
-        if earlier.is_none_or(|earlier| sighting.differs_from(earlier)) {
-            let heartbeat = sighting.content.as_deref().and_then(Heartbeat::decode);
-            return Judgement::Decided(Liveness::Alive(heartbeat.map(|beat| beat.node)));
+/// Returns the pulse of heartbeats that have not changed while they were `watched`, and how long a beat may still take.
+fn judge_unchanged(first: &[Sighting], last: &[Sighting], watched: Duration) -> (Pulse, Duration) {
+    let watch_left = WATCH_MAX.saturating_sub(watched);
+    let Some(age) = last.iter().map(|sighting| sighting.age).min() else {
+        // A writer may bring back a heartbeat that has just vanished, as when a share returns.
+        let had_recent = first.iter().any(|earlier| earlier.age < OVERDUE);
+        if had_recent && !watch_left.is_zero() {
+            return (Pulse::Due, watch_left);
         }
-        let until_overdue = OVERDUE.saturating_sub(sighting.age);
-        wait = wait.max(until_overdue.min(WATCH_MAX.saturating_sub(watched)));
-    }
-    // A writer may bring back a heartbeat that has just vanished, as when a share returns.
-    let has_recent = first.iter().any(|earlier| earlier.age < OVERDUE);
-    if last.is_empty() && has_recent {
-        wait = WATCH_MAX.saturating_sub(watched);
-    }
+        return (Pulse::Missing, Duration::ZERO);
+    };
+    let wait = OVERDUE.saturating_sub(age).min(watch_left);
     if !wait.is_zero() {
-        return Judgement::Wait(wait);
+        return (Pulse::Due, wait);
     }
-    Judgement::Decided(if last.is_empty() { Liveness::Unknown } else { Liveness::Stopped })
+    // The cluster may have lived until its next beat was due.
+    let quiet = age.saturating_sub(HEARTBEAT_INTERVAL).max(watched);
+    (Pulse::Stopped { age: age.max(watched), quiet }, Duration::ZERO)
 }
 
-/// Watches the heartbeats of one store. It holds no connection, and other work may run between its beginning and its verdict.
-#[derive(Debug, Clone)]
-pub struct Watch {
-    first: Vec<Sighting>,
-    /// When the first look has ended.
-    began: Instant,
+/// Watches the heartbeats of one store. It holds no connection, and other work may run between its looks.
+#[derive(Debug, Clone, Default)]
+pub struct Monitor {
+    /// The first look since the last change, and when it has ended.
+    first: Option<(Vec<Sighting>, Instant)>,
+    /// The pulse at that change, which stays until the next beat is overdue.
+    change: Option<Pulse>,
 }
 
-impl Watch {
+impl Monitor {
     /// Takes the first look, at all clusters: a rebuild knows its own only when it has built the state.
     ///
     /// # Errors
     /// If the heartbeats can't be listed or read.
     pub async fn begin(store: &Store) -> Result<Self, StoreError> {
         let first = look(store).await?;
-        Ok(Self { first, began: Instant::now() })
+        Ok(Self { first: Some((first, Instant::now())), change: None })
     }
 
-    /// Returns whether a cluster lives, at most 25 s after the beginning. `on_wait` gets the longest time that is left, before
-    /// each pause.
+    /// Returns a cluster's pulse now.
+    ///
+    /// # Errors
+    /// If the heartbeats can't be listed or read.
+    pub async fn look(&mut self, store: &Store, cluster: Fingerprint) -> Result<Pulse, StoreError> {
+        Ok(self.look_with_wait(store, cluster).await?.0)
+    }
+
+    /// Returns a pulse other than [`Pulse::Due`], at most 25 s after the first look. `on_wait` gets the longest time that is
+    /// left, before each pause.
     ///
     /// # Errors
     /// If the heartbeats can't be listed or read.
     pub async fn verdict(
-        self,
+        mut self,
         store: &Store,
         cluster: Fingerprint,
         mut on_wait: impl FnMut(Duration),
-    ) -> Result<Liveness, StoreError> {
-        let is_own = |sighting: &Sighting| sighting.stored.series.cluster == cluster;
-        let Self { mut first, began } = self;
-        first.retain(is_own);
+    ) -> Result<Pulse, StoreError> {
         loop {
-            let watched = began.elapsed();
-            let mut last = look(store).await?;
-            last.retain(is_own);
-            match judge(&first, &last, watched) {
-                Judgement::Decided(liveness) => return Ok(liveness),
-                Judgement::Wait(left) => {
-                    on_wait(left);
-                    sleep(left.min(POLL)).await;
-                }
+            let (pulse, left) = self.look_with_wait(store, cluster).await?;
+            if pulse != Pulse::Due {
+                return Ok(pulse);
             }
+            on_wait(left);
+            sleep(left.min(POLL)).await;
         }
+    }
+
+    async fn look_with_wait(
+        &mut self,
+        store: &Store,
+        cluster: Fingerprint,
+    ) -> Result<(Pulse, Duration), StoreError> {
+        let watched = self.first.as_ref().map_or(Duration::ZERO, |(_, began)| began.elapsed());
+        let mut last = look(store).await?;
+        let has_any = !last.is_empty();
+        let is_own = |sighting: &Sighting| sighting.stored.series.cluster == cluster;
+        last.retain(is_own);
+        let (first, _) = self.first.get_or_insert_with(|| (last.clone(), Instant::now()));
+        first.retain(is_own);
+
+        if let Some(moves) = find_new_beat(first, &last) {
+            self.first = Some((last, Instant::now()));
+            self.change = Some(moves.clone());
+            return Ok((moves, Duration::ZERO));
+        }
+        let (pulse, wait) = judge_unchanged(first, &last, watched);
+        let pulse = match pulse {
+            Pulse::Due => self.change.clone().unwrap_or(Pulse::Due),
+            Pulse::Missing if has_any => Pulse::Foreign,
+            other => other,
+        };
+        Ok((pulse, wait))
     }
 }
 

@@ -269,6 +269,10 @@ declare! {
         backup_allow "backup.allow": List => restart!(backup.allowed);
         /// URL that this server, as the leader, calls each minute while the backup is up to date
         backup_heartbeat_url "backup.heartbeat_url": Text => restart!(backup.heartbeat_url), secret;
+        /// time without a sign of life after which replaced servers [recover the cluster](../concepts/unattended.md); at least `60s`; default: never
+        recovery_after "recovery.after": Duration => restart!(recovery), takes_zero;
+        /// file with the key that opens the backup in such a recovery
+        recovery_identity_file "recovery.identity_file": Text => restart!(recovery);
     }
 
     "Access control" {

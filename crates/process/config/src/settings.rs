@@ -18,6 +18,7 @@ mod network;
 mod node;
 mod overruled;
 mod process;
+mod recovery;
 #[cfg(test)]
 mod refusal_tests;
 mod server;
@@ -42,6 +43,7 @@ pub use self::local::LocalConfig;
 pub use self::network::{NetworkConfig, Ports, UnixSockets};
 pub use self::node::NodeConfig;
 pub use self::process::ProcessConfig;
+pub use self::recovery::RecoveryConfig;
 pub use self::server::ServerConfig;
 
 pub(crate) use self::overruled::switches as overruled_switches;
@@ -74,6 +76,8 @@ pub struct Settings {
     pub identity: IdentityConfig,
     /// This server's own part of the settings of backups.
     pub backup: BackupConfig,
+    /// The recovery without a person; `None` if it is off.
+    pub recovery: Option<RecoveryConfig>,
     /// The DNS interface. The seed is set when the DNS server starts.
     pub dns: ::dns::Config,
     /// The HTTP API.
@@ -133,6 +137,7 @@ pub fn validate(document: &Document, dev: bool, host: &Host) -> Result<Settings,
     let server = server::read(values, dev, &node.datacenter, &mut warnings)?;
     let identity = identity::read(values, dev, server.enabled, &mut warnings)?;
     let backup = backup::read(values, server.enabled, &mut warnings);
+    let recovery = recovery::read(values, server.enabled, &mut warnings)?;
     let network = network::read(values, dev, host, &mut warnings)?;
     let process = process::read(values, dev, server.enabled)?;
     let acl =
@@ -174,6 +179,7 @@ pub fn validate(document: &Document, dev: bool, host: &Host) -> Result<Settings,
         tls,
         identity,
         backup,
+        recovery,
         dns,
         api,
         local,

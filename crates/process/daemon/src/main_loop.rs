@@ -8,6 +8,7 @@ use agent::join::RetriesExhausted;
 use anyhow::Context as _;
 use config::Settings;
 use data_dir::kept_files;
+use formation::Restart;
 use futures::future::{LocalBoxFuture, OptionFuture};
 use interop::handover::Release;
 use pools::{join, join_wan};
@@ -44,6 +45,8 @@ enum Exit {
     Release(Release),
     /// A component failed; a supervisor should restart the agent.
     Failed(String),
+    /// This server goes on with a recovery, or joins the recovered cluster.
+    Restart(Restart),
     /// `retry_join` ran out of attempts, and has logged that.
     JoinFailed,
     HttpEnded(std::io::Result<()>),
@@ -64,13 +67,26 @@ impl Running<'_> {
         settings: &Settings,
         process: &mut Process<'_>,
     ) -> anyhow::Result<u8> {
-        let exit = self.serve(settings, process).await;
+        let mut exit = self.serve(settings, process).await;
+        if let Exit::Failed(reason) = &exit
+            && self.components.node.rejoins()
+        {
+            tracing::warn!("{reason}");
+            exit = Exit::Restart(Restart::default());
+        }
         let is_leaving = match &exit {
             Exit::Leave(_) => true,
             Exit::Signal(signal) => leaves(&self.reload.current, *signal),
-            Exit::Release(_) | Exit::Failed(_) | Exit::JoinFailed | Exit::HttpEnded(_) => false,
+            Exit::Release(_) | Exit::Failed(_) | Exit::Restart(_) | Exit::JoinFailed | Exit::HttpEnded(_) => false,
         };
-        process.notifier.stopping(if is_leaving { "Leaving the cluster" } else { "Stopping" });
+        if let Exit::Restart(restart) = &exit {
+            print_notice("==> Restarting...");
+            // The service manager would kill a process that goes on after it has announced its end.
+            process.notifier.status("Restarting");
+            process.restart = Some(restart.clone());
+        } else {
+            process.notifier.stopping(if is_leaving { "Leaving the cluster" } else { "Stopping" });
+        }
         // A release moves the files away on purpose.
         let keeps_files = !matches!(exit, Exit::Release(_));
         let server = self.components.node.role.server().filter(|_| keeps_files).cloned();
@@ -78,7 +94,10 @@ impl Running<'_> {
             biased;
             status = self.shutdown(exit, is_leaving) => status,
             // A further signal forces the exit. Acknowledged writes are already in the files.
-            () = process.signals.stop() => Ok(EXIT_STOPPED),
+            () = process.signals.stop() => {
+                process.restart = None;
+                Ok(EXIT_STOPPED)
+            }
         };
         // No signal interrupts this: the open files may be the last copy.
         if let Some(server) = server {
@@ -133,6 +152,7 @@ impl Running<'_> {
                     continue;
                 }
                 reason = node.failed() => return Exit::Failed(reason),
+                restart = node.restart() => return Exit::Restart(restart),
                 cause = &mut self.copied => return Exit::Failed(cause),
                 () = local_tasks.ended() => return Exit::Failed("the local state task ended unexpectedly".to_owned()),
                 () = tasks::ended(&mut self.servers.dns) => return Exit::Failed("the DNS server ended unexpectedly".to_owned()),
@@ -169,7 +189,7 @@ impl Running<'_> {
         let timeout = matches!(exit, Exit::Signal(_)).then_some(LEAVE_TIMEOUT);
         let has_left = is_leaving && self.leave(timeout).await?;
         match exit {
-            Exit::Signal(_) | Exit::JoinFailed => self.stop().await?,
+            Exit::Signal(_) | Exit::Restart(_) | Exit::JoinFailed => self.stop().await?,
             Exit::Leave(reply) => {
                 // The client may have disconnected.
                 let _ = reply.send(Ok(()));

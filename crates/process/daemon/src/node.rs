@@ -23,6 +23,7 @@ use config::Settings;
 use data_dir::layout::LOG_DIR;
 use examiner::Reporter;
 use formation::server_config::raft_timing;
+use formation::{PromiseFile, Recovery, RecoveryParts, Restart};
 use identity::keeper::{self, Keeper};
 use identity::revocations::{self, Notice};
 use identity::tokens::{Replacements, TokenStore};
@@ -31,6 +32,7 @@ use interop::in_place::Place;
 use locks::watch;
 use rpc::Cluster;
 use runtime::tasks::Tasks;
+use server::PoolTransport;
 use tls::Tls;
 
 use self::network::Network;
@@ -53,6 +55,8 @@ pub(crate) struct Node {
     pub(crate) reporter: Arc<Reporter>,
     /// Shows that this node is revoked, once the keeper has found that out.
     pub(crate) revocation: Notice,
+    /// A server's part in a recovery; `None` without a data directory.
+    pub(crate) recovery: Option<Recovery>,
     /// The tasks that end with the node. A server runs until they have.
     pub(crate) tasks: Tasks,
     /// The directory of a server's log; `None` in development mode.
@@ -85,10 +89,23 @@ impl Node {
         let tasks = Tasks::default();
         network.watch_members(&tasks);
 
+        let mut recovery = None;
         let role = if settings.server.enabled {
+            let promise = settings.node.data_dir.as_deref().map(PromiseFile::open).transpose()?;
+            let identity = identity.as_ref();
             let server =
-                as_server::start(settings, identity.as_ref(), place, &network, workers, &tasks)
+                as_server::start(settings, identity, place, promise.as_ref(), &network, workers, &tasks)
                     .await?;
+            if let Some(promise) = promise {
+                let parts = RecoveryParts {
+                    server: Arc::clone(&server),
+                    identity,
+                    lan: network.lan.clone(),
+                    transport: Arc::new(PoolTransport::new(network.connections.clone())),
+                    promise,
+                };
+                recovery = Some(Recovery::start(settings, parts, &tasks)?);
+            }
             tokens.attach_server(server.replication_token());
             Role::Server(server)
         } else {
@@ -97,10 +114,15 @@ impl Node {
 
         let (problems, renewal_problems) = watch::channel(Vec::new());
         let reporter = reporter(settings, &network, &role, renewal_problems);
+        if let Some(recovery) = &recovery {
+            reporter.follow_recovery(recovery.problems());
+        }
         if let Some((listener, server)) = rpc.zip(role.server()) {
+            let listener = listener.with_meetings(recovery.as_ref().map(Recovery::meetings));
             let handler = CountingHandler {
                 server: server.serve(),
                 reporter: Arc::clone(&reporter),
+                recovery: recovery.clone(),
                 tracer: resources.tracer.clone(),
             };
             let serving = as_server::serve(
@@ -124,11 +146,13 @@ impl Node {
             reporter,
             revocation: revocation_notice(settings, &network, &role),
             log_dir: settings.node.data_dir.as_ref().map(|data_dir| data_dir.join(LOG_DIR)),
+            recovery,
             network,
             role,
             tasks,
         };
         node.start_measuring(settings, tokens, published);
+        node.start_witness(settings);
         node.start_keeper(settings, identity, tokens, problems)?;
         Ok(node)
     }
@@ -152,6 +176,15 @@ impl Node {
         let sources = runtime_metrics::Sources::new(settings, lan, wan.as_ref(), tls);
         self.tasks.spawn(runtime_metrics::sample(sources));
         self.tasks.spawn(outage::watch(self.role.clone(), self.revocation.clone(), outages));
+    }
+
+    /// Starts a client agent's calls to empty servers.
+    fn start_witness(&self, settings: &Settings) {
+        if let Some(servers) = self.role.remote().filter(|_| settings.identity.has_join_token()) {
+            let (lan, cluster) = (self.network.lan.clone(), self.cluster.clone());
+            let calls = formation::witness::run(settings.clone(), lan, servers.clone(), cluster);
+            self.tasks.spawn(Box::pin(calls));
+        }
     }
 
     /// Starts keeping the certificate and the tokens current, if the cluster issues them.
@@ -203,6 +236,20 @@ impl Node {
             }
             Role::Client(_) => std::future::pending().await,
         }
+    }
+
+    /// Completes when this server must restart to go on with a recovery.
+    pub(crate) async fn restart(&self) -> Restart {
+        match &self.recovery {
+            Some(recovery) => recovery.restart().await,
+            None => std::future::pending().await,
+        }
+    }
+
+    /// Returns whether this server has [failed](Self::failed) by being fenced, and joins again by itself.
+    pub(crate) fn rejoins(&self) -> bool {
+        self.role.server().is_some_and(|server| server.consensus().is_fenced())
+            && self.recovery.as_ref().is_some_and(Recovery::restarts_when_fenced)
     }
 
     /// Hands the leadership over, stops all tasks and waits until the state is on disk.

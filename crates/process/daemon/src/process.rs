@@ -1,5 +1,6 @@
 //! The facilities of the process that every phase of an agent's life uses.
 
+use formation::Restart;
 use runtime::notify::Notifier;
 use runtime::signals::Signals;
 use runtime::watchdog::LoopPulse;
@@ -16,6 +17,8 @@ pub(crate) struct Process<'a> {
     pub(crate) notifier: Notifier,
     pub(crate) progress: LoopPulse,
     pub(crate) resources: Resources,
+    /// Is set by an agent that has stopped in order to start again.
+    pub(crate) restart: Option<Restart>,
 }
 
 /// What the listeners of a process share.

@@ -46,6 +46,7 @@ pub fn agent(settings: Settings, arguments: &Arguments) -> anyhow::Result<u8> {
     let traces = Exporter::start(&settings.traces, &node.name, &node.datacenter, release::BUILD)?;
     let tracer = traces.as_ref().map(|traces| traces.tracer.clone());
     let progress = watchdog::start(settings.process.watchdog_timeout)?;
+    let mut restart = None;
     let status = event_loop::run(progress.clone(), async {
         // Install the handlers first, so that a signal during startup is not lost.
         let signals = Signals::listen(metrics.clone())?;
@@ -53,15 +54,20 @@ pub fn agent(settings: Settings, arguments: &Arguments) -> anyhow::Result<u8> {
         let workers = Workers::start(&settings)?;
         let resources = Resources { open_files, workers: workers.handle(), tracer };
         let mut process =
-            Process { log: &log, metrics: &metrics, signals, notifier, progress, resources };
-        Box::pin(start::run(settings, arguments, &mut process)).await
+            Process { log: &log, metrics: &metrics, signals, notifier, progress, resources, restart: None };
+        let status = Box::pin(start::run(settings, arguments, &mut process)).await;
+        restart = process.restart;
+        status
     })?;
     if let Some(traces) = traces {
         traces.finish();
     }
     metrics.finish();
     log.release();
-    status
+    match restart {
+        Some(restart) if status.is_ok() => restart.execute()?,
+        Some(_) | None => status,
+    }
 }
 
 /// Validates the TLS files, the watches, the protections and the data directory as [`agent()`] does, without starting anything.

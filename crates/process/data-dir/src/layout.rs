@@ -6,6 +6,9 @@ pub use consensus::disk::RESERVE_FILE;
 /// The file in which an operator lists the remaining servers after a permanent loss of quorum.
 pub const PEERS_FILE: &str = "raft/peers.json";
 
+/// The file with a server's promise to an attempt at founding or recovering its cluster.
+pub const PROMISE_FILE: &str = "promise.json";
+
 /// The file with the generation of the servers that a client agent uses.
 pub const GENERATION_FILE: &str = "serf/generation";
 

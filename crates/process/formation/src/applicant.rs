@@ -7,6 +7,8 @@ use anyhow::Result;
 use authority::PrivateKey;
 use authority::directory::Directory;
 use config::Settings;
+use futures::future::LocalBoxFuture;
+use runtime::notify::Notifier;
 use server_backup::BackupPlan;
 
 /// What each way to a cluster works with.
@@ -43,4 +45,12 @@ impl<'a> Applicant<'a> {
         });
         hosts.collect()
     }
+}
+
+/// Runs a step of the start on a runtime of its own, and keeps extending the service manager's time limit.
+pub(crate) fn block_on<T>(step: LocalBoxFuture<'_, Result<T>>) -> Result<T> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let result = runtime.block_on(async { Notifier::from_environment().starting(step).await });
+    runtime.shutdown_background();
+    result
 }

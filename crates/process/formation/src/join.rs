@@ -9,6 +9,7 @@ use anyhow::{Context as _, Result, bail, ensure};
 use authority::directory::Identity;
 use authority::join_token::Invitation;
 use authority::renewal::{Grant, clock_problem};
+use bootstrap::Command;
 use config::Settings;
 use identity::contacts::Contacts;
 use identity::tokens::TokenStore;
@@ -20,8 +21,7 @@ use telemetry::logging::print_notice;
 use tokio::time::sleep;
 
 use crate::applicant::Applicant;
-use crate::founder;
-use crate::refusals::refuse_running_peers;
+use crate::{commanded, founder};
 
 /// The first and the longest pause between attempts.
 const PAUSE_MIN: Duration = Duration::from_millis(250);
@@ -39,24 +39,50 @@ pub(crate) async fn with_auto_encrypt(applicant: &Applicant<'_>) -> Result<()> {
     save(applicant, grant, Vec::new())
 }
 
+/// Returns the join token of the settings, and fails if it doesn't suit them.
+pub(crate) async fn read_token(settings: &Settings) -> Result<Invitation> {
+    let token: Invitation = wait_for_token(settings).await?.parse()?;
+    ensure!(
+        matches!(token.role, JoinRole::Datacenter(_)) || !settings.identity.init,
+        "-init makes a new cluster, and the join token is for an existing one; omit one of them"
+    );
+    // No server may be there to refuse it, and an agent with it would wait or found.
+    let Some(lasting) = &token.lasting else { return Ok(token) };
+    token.check_role(settings.server.enabled)?;
+    let configured = &settings.node.datacenter;
+    ensure!(
+        !settings.identity.has_datacenter || *configured == lasting.datacenter,
+        "the join token is for the datacenter {}, and this agent is configured for {configured}",
+        lasting.datacenter
+    );
+    Ok(token)
+}
+
 /// Joins with the join token. `backup` is recorded if the token makes this server the first of a datacenter.
 pub(crate) async fn with_token(
     applicant: &Applicant<'_>,
+    token: Invitation,
     backup: Option<BackupPlan>,
 ) -> Result<()> {
     let settings = applicant.settings;
-    let token: Invitation = wait_for_token(settings).await?.parse()?;
     let founds = matches!(token.role, JoinRole::Datacenter(_));
-    ensure!(
-        founds || !settings.identity.init,
-        "-init makes a new cluster, and the join token is for an existing one; omit one of them"
-    );
     if founds {
-        refuse_running_peers(settings).await?;
+        commanded::check_join_addresses(settings, Command::Init).await?;
     }
     applicant.directory.claim_key(&settings.node.name)?;
 
     let grant = persist(async || ask(applicant, &token, founds).await).await?;
+    accept(applicant, token, grant, backup)
+}
+
+/// Writes the identity that a join token has earned.
+pub(crate) fn accept(
+    applicant: &Applicant<'_>,
+    token: Invitation,
+    grant: Grant,
+    backup: Option<BackupPlan>,
+) -> Result<()> {
+    let founds = matches!(token.role, JoinRole::Datacenter(_));
     if let Some(problem) = clock_problem(&grant.chain, now_ms()) {
         print_notice(&format!("==> WARNING: {problem}"));
     }
@@ -96,7 +122,7 @@ async fn wait_for_token(settings: &Settings) -> Result<String> {
 }
 
 /// Sends the token to a server that has its root. `is_foreign` means that the server is in another datacenter.
-async fn ask(
+pub(crate) async fn ask(
     applicant: &Applicant<'_>,
     token: &Invitation,
     is_foreign: bool,

@@ -9,15 +9,15 @@ use authority::directory::Directory;
 use authority::start::Start;
 use config::Settings;
 use data_dir::layout::{GENERATION_FILE, HISTORY_DIR, LAN_KEYRING_FILE, LOG_DIR, WAN_KEYRING_FILE};
-use futures::future::LocalBoxFuture;
 use model::Text;
-use runtime::notify::Notifier;
 use server_backup::BackupPlan;
 use telemetry::logging::print_notice;
 
-use crate::applicant::Applicant;
+use crate::applicant::{Applicant, block_on};
+use crate::promise_file::PromiseFile;
+use crate::rebuild::FetchLatest;
 use crate::restore::{Fetched, Purpose, Snapshot};
-use crate::{decision, found, join, rebuild, staging};
+use crate::{commanded, founder, join, rebuild, staging, waiting, way};
 
 /// The steps that make or join a cluster, if the settings ask for that and the data directory has no identity.
 ///
@@ -52,11 +52,11 @@ impl<'a> Preparation<'a> {
         }
 
         let identity = Directory::of(dir).load().context("reading the agent's identity")?;
-        let start = decision::decide(settings, dir, identity.as_ref(), clone)?;
+        let start = way::decide(settings, dir, identity.as_ref(), clone)?;
         match start {
             Start::Run => {
                 if writes && let Some(identity) = identity {
-                    decision::warn_of_ignored(settings, dir, &identity, clone.is_some())?;
+                    way::warn_of_ignored(settings, dir, &identity, clone.is_some())?;
                     staging::forget(dir)?;
                 }
                 return Ok(Self { is_committed, ..idle });
@@ -87,14 +87,22 @@ impl<'a> Preparation<'a> {
         fetched: Option<Fetched>,
         skipped_prefixes: Vec<Text>,
         backup: Option<BackupPlan>,
+        fetch_latest: FetchLatest<'_>,
     ) -> Result<bool> {
         let Some(dir) = self.settings.node.data_dir.as_deref() else { return Ok(false) };
         let applicant = || Applicant::new(self.settings, dir);
         match self.start {
             Start::Run => return Ok(self.is_committed),
             Start::AutoEncrypt => block_on(Box::pin(join::with_auto_encrypt(&applicant()?)))?,
-            Start::Join => block_on(Box::pin(join::with_token(&applicant()?, backup)))?,
-            Start::Found => block_on(Box::pin(found::run(&applicant()?, backup)))?,
+            Start::Join => {
+                let token = block_on(Box::pin(join::read_token(self.settings)))?;
+                if token.lasting.is_some() && self.settings.server.enabled {
+                    waiting::run(&applicant()?, token, fetch_latest)?;
+                } else {
+                    block_on(Box::pin(join::with_token(&applicant()?, token, backup)))?;
+                }
+            }
+            Start::Found => found(&applicant()?, backup)?,
             Start::Rebuild => {
                 let fetched = fetched.context("a rebuild has no state to begin with")?;
                 let purpose = if self.is_clone { Purpose::Clone } else { Purpose::Rebuild };
@@ -118,14 +126,22 @@ fn clear(settings: &Settings, dir: &Path) -> Result<()> {
     Ok(())
 }
 
+/// Carries out `-init`.
+fn found(applicant: &Applicant<'_>, backup: Option<BackupPlan>) -> Result<()> {
+    let settings = applicant.settings;
+    // With other servers in `retry_join`, a backup may be that of their cluster, which is only switched off.
+    let own = [settings.node.name.clone(), settings.gossip.lan.advertise.ip().to_string()];
+    let is_alone = applicant.join_hosts().iter().all(|host| own.contains(host));
+    let stores = if is_alone { Vec::new() } else { commanded::configured_stores(settings) };
+    block_on(Box::pin(commanded::check_init(settings, &stores)))?;
+    applicant.record_backup(backup)?;
+    founder::of_new_cluster(applicant)
+}
+
 fn begin_rebuild(dir: &Path) -> Result<()> {
     staging::begin(dir)?;
     print_notice("==> Restoring the snapshot...");
-    // A server may have no other place to write to, or only one in memory.
-    let scratch = dir.join("scratch");
-    data_dir::create_private(&scratch)?;
-    let _ = tempfile::env::override_temp_dir(&scratch);
-    Ok(())
+    staging::use_scratch(dir)
 }
 
 /// Rebuilds the cluster in the staging folder, and commits that.
@@ -138,18 +154,14 @@ fn finish_rebuild(
     print_notice("==> Writing the state...");
     let folder = staging::folder(dir);
     let applicant = Applicant::new(settings, &folder)?;
-    if let Err(error) = block_on(Box::pin(rebuild::run(&applicant, snapshot, backup))) {
-        // The folder has the cluster's secrets.
-        staging::begin(dir)?;
-        return Err(error);
-    }
+    let promise = match block_on(Box::pin(rebuild::run(&applicant, snapshot, backup))) {
+        Ok(promise) => promise,
+        Err(error) => {
+            // The folder has the cluster's secrets.
+            staging::begin(dir)?;
+            return Err(error);
+        }
+    };
+    PromiseFile::open(dir)?.save(promise.as_ref())?;
     staging::commit(dir)
-}
-
-/// Runs a way on a runtime of its own, and keeps extending the service manager's time limit.
-fn block_on(way: LocalBoxFuture<'_, Result<()>>) -> Result<()> {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let result = runtime.block_on(async { Notifier::from_environment().starting(way).await });
-    runtime.shutdown_background();
-    result
 }

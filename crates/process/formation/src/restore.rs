@@ -1,7 +1,7 @@
 //! Fills an empty data directory from a snapshot, before any other agent can see this server.
 
 use std::fs::File;
-use std::io::{ErrorKind, Read as _};
+use std::io::{BufReader, ErrorKind, Read as _, Seek as _};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,7 +20,7 @@ use server::{
 };
 use tokio::time::{Instant, sleep};
 
-use crate::living::{self, Heartbeats};
+use crate::living::Heartbeats;
 use crate::server_config::{open_history, raft_config, server_config};
 
 /// How long a server that is alone may take to read its log.
@@ -40,6 +40,22 @@ pub enum State {
     Archive(File),
 }
 
+impl State {
+    /// Returns it in memory. An archive is left as it was.
+    pub(crate) fn view(&mut self) -> Result<View> {
+        match self {
+            Self::Built(view, _) => Ok(view.clone()),
+            Self::Archive(file) => {
+                snapshots::verify_restore(BufReader::new(&*file))?;
+                file.rewind()?;
+                let view = snapshots::load_state(BufReader::new(&*file))?;
+                file.rewind()?;
+                Ok(view)
+            }
+        }
+    }
+}
+
 /// What a rebuild has read from the backup.
 #[derive(Debug)]
 pub struct Fetched {
@@ -49,6 +65,8 @@ pub struct Fetched {
     pub rank: u64,
     /// The heartbeats that must have stopped; `None` if the operator overrules them, or no cluster is replaced.
     pub heartbeats: Option<Heartbeats>,
+    /// Whether a warning has said that later writes may exist.
+    pub has_doubts: bool,
 }
 
 /// What a snapshot is restored for.
@@ -73,16 +91,10 @@ pub(crate) struct Snapshot {
 pub(crate) async fn restore(
     settings: &Settings,
     dir: &Path,
-    mut snapshot: Snapshot,
+    snapshot: Snapshot,
 ) -> Result<Rebuilt> {
     secured::record(dir, true)?;
-    let purpose = snapshot.purpose;
-    let heartbeats = snapshot.fetched.heartbeats.take();
-    let rebuilt = load(settings, dir, snapshot).await?;
-    if purpose == Purpose::Rebuild {
-        living::refuse(settings, &rebuilt.trust, heartbeats).await?;
-    }
-    Ok(rebuilt)
+    load(settings, dir, snapshot).await
 }
 
 /// Returns what the restore has left out.

@@ -82,6 +82,26 @@ pub(crate) fn forget(dir: &Path) -> Result<()> {
     earlier::rebuild_markers(dir).iter().try_for_each(|marker| remove(marker))
 }
 
+/// Gives up the cluster of a data directory: moves its parts into a new folder, the identity last. Returns that folder.
+pub(crate) fn set_aside(dir: &Path) -> Result<PathBuf> {
+    let aside = dir.join(format!("superseded-{}", identity::now_ms()));
+    data_dir::create_private(&aside)?;
+    for part in [LOG_DIR, HISTORY_DIR, "identity"].iter().filter(|part| dir.join(part).exists()) {
+        fs::rename(dir.join(part), aside.join(part))
+            .and_then(|()| File::open(dir)?.sync_all())
+            .with_context(|| format!("moving {part} into {}", aside.display()))?;
+    }
+    Ok(aside)
+}
+
+/// Makes temporary files go into the data directory. A server may have no other place to write to, or only one in memory.
+pub(crate) fn use_scratch(dir: &Path) -> Result<()> {
+    let scratch = dir.join("scratch");
+    data_dir::create_private(&scratch)?;
+    let _ = tempfile::env::override_temp_dir(&scratch);
+    Ok(())
+}
+
 /// Removes a file or a folder, if it exists.
 pub(crate) fn remove(path: &Path) -> Result<()> {
     let removed: io::Result<()> =

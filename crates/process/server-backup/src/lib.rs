@@ -32,7 +32,7 @@ pub use self::founding::{
 };
 pub use self::later::Later;
 use self::places::Places;
-pub use self::places::{OtherStore, other_stores};
+pub use self::places::{OtherStore, open_store, other_stores};
 pub use server::recorded_backup;
 
 /// Returns a client of the server's own API, with the rights of its backup.

@@ -96,6 +96,14 @@ pub fn other_stores(
     stores
 }
 
+/// Opens a store with this server's credentials. It sends no request.
+///
+/// # Errors
+/// If this server may not use it.
+pub fn open_store(settings: &Settings, store: &str) -> Result<Store, String> {
+    Places::new(settings).open(store).map_err(|error| error.to_string())
+}
+
 /// The places that this server's operator has allowed.
 #[derive(Debug, Default)]
 pub(super) struct Places {

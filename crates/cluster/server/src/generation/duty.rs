@@ -126,7 +126,7 @@ impl Duty<'_> {
             (self.gossip.subscribe(), self.local.consensus.leadership());
         loop {
             if let Some(cause) = Box::pin(self.compare()).await {
-                return self.fence(cause).await;
+                return self.generations.fence(&self.local.consensus, cause).await;
             }
             tokio::select! {
                 biased;
@@ -286,21 +286,6 @@ impl Duty<'_> {
         let own = Statement { yields_to: Some(to), ..self.statement() };
         let peers = servers.filter_map(|(server, _)| server.peer()).chain(self.local.peers());
         self.ask(peers.collect(), &own).await;
-    }
-
-    async fn fence(&self, cause: FenceCause) {
-        let generations = self.generations;
-        generations.is_held.store(true, Ordering::Relaxed);
-        let voters = self.local.consensus.status().voters.len();
-        let former_size = voters.max(generations.size_before_recovery());
-        {
-            let mut record = generations.record.lock();
-            (record.is_fenced, record.former_size) = (true, former_size);
-        }
-        if let Err(error) = generations.save().await {
-            tracing::warn!("cannot record that this server's generation has ended: {error}");
-        }
-        self.local.consensus.fence(cause);
     }
 
     async fn raise_alarms(&self) {

@@ -252,8 +252,8 @@ impl RpcHandler for MemberHandler {
                 }
                 core.local.journal.answer(&message).await
             }),
-            // The process around this server answers it, since the report is about the whole agent.
-            Some(ServerCall::Report) => Box::pin(std::future::ready(Bytes::new())),
+            // The process around this server answers these, since they are about the whole agent.
+            Some(ServerCall::Report | ServerCall::Recovery) => Box::pin(std::future::ready(Bytes::new())),
             None if core.local.too_old.has_sent(&message) => {
                 Box::pin(std::future::ready(Bytes::new()))
             }

@@ -86,7 +86,6 @@ impl Execution<'_, '_> {
         }
     }
 
-    /// Completes a state with what all stores know.
     /// Keeps the backup in the lost cluster's only store, if the state came from there and the operator has named another.
     ///
     /// The named one would otherwise pass for the new place of that store, although the cluster may have given it up.
@@ -105,6 +104,7 @@ impl Execution<'_, '_> {
         }
     }
 
+    /// Completes a state with what all stores know.
     fn conclude(mut self, store: usize, built: Built) -> Result<Chosen> {
         // The build has warned of such a snapshot.
         let timelines = &self.listings[store].timelines;
@@ -139,12 +139,8 @@ impl Execution<'_, '_> {
         if let Some(heartbeats) = &mut heartbeats {
             heartbeats.skip(self.known);
         }
-        Chosen {
-            fetched: Fetched { state, rank, heartbeats },
-            point,
-            store,
-            has_doubts: self.has_doubts,
-        }
+        let fetched = Fetched { state, rank, heartbeats, has_doubts: self.has_doubts };
+        Chosen { fetched, point, store }
     }
 
     /// Looks for further stores after an error that one of them may not have, and returns whether there are any.

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use model::Index;
 use model::backup::{Choice, ConflictEnd, Explanation};
-use model::history::{RecordId, TimelineEnd};
+use model::history::{RecordId, Timeline, TimelineEnd};
 use uuid::Uuid;
 
 use super::{ShownTimeline, StoredTimeline, Timelines};
@@ -64,6 +64,20 @@ impl Head {
             host: timeline.host.clone(),
             is_encrypted: timeline.newest_base().is_some_and(|base| base.name.encrypted),
             has_snapshot: timeline.newest_base().is_some(),
+        }
+    }
+
+    /// Returns whether a server has its last record, or a later timeline.
+    ///
+    /// The server is at the record `last` of `timeline`. `tail` are its last records, in whose place lost servers may have
+    /// committed others. All earlier ones are committed.
+    pub fn is_reached_by(&self, timeline: &Timeline, last: RecordId, tail: &[RecordId]) -> bool {
+        if self.timeline != timeline.id {
+            return self.last.index < timeline.first_index;
+        }
+        match tail.first() {
+            Some(first) if first.index <= self.last.index => tail.contains(&self.last),
+            Some(_) | None => self.last.index <= last.index,
         }
     }
 

@@ -6,11 +6,15 @@ use model::backup::{Cloud, StoreLocation};
 use storage::sim::{Connection, Fault, MemoryBucket, Operation, Request, Response};
 
 use super::*;
-use crate::heartbeat::{HEARTBEAT_INTERVAL, Series};
+use crate::heartbeat::Series;
 use crate::{Branch, Rotator};
 
 fn seconds(count: u64) -> Duration {
     Duration::from_secs(count)
+}
+
+fn stopped(age: u64, quiet: u64) -> Pulse {
+    Pulse::Stopped { age: seconds(age), quiet: seconds(quiet) }
 }
 
 fn series(cluster: &str, generation: u32) -> Series {
@@ -33,19 +37,21 @@ fn seen(generation: u32, counter: u64, age: u64) -> Sighting {
 
 #[test]
 fn a_cluster_lives_if_a_beat_changes_and_has_stopped_if_the_next_is_overdue() {
-    use Judgement::{Decided, Wait};
-    use Liveness::{Alive, Stopped, Unknown};
-    let alive = || Decided(Alive(Some("s1".to_owned())));
+    let alive = || (Pulse::Moves(Some("s1".to_owned())), Duration::ZERO);
+    let unnamed = || (Pulse::Moves(None), Duration::ZERO);
+    let missing = || (Pulse::Missing, Duration::ZERO);
+    let due = |left| (Pulse::Due, seconds(left));
+    let stopped = |age, quiet| (stopped(age, quiet), Duration::ZERO);
     let damaged = |text: &'static str| Sighting { content: Some(text.into()), ..seen(1, 7, 0) };
     let copied_again = Sighting { stored: seen(1, 8, 0).stored, ..seen(1, 7, 0) };
     for (case, first, last, watched, expected) in [
-        ("no heartbeat", vec![], vec![], 0, Decided(Unknown)),
-        ("long lost", vec![seen(1, 7, 61)], vec![seen(1, 7, 61)], 0, Decided(Stopped)),
-        ("just overdue", vec![seen(1, 7, 20)], vec![seen(1, 7, 30)], 10, Decided(Stopped)),
-        ("soon overdue", vec![seen(1, 7, 20)], vec![seen(1, 7, 22)], 2, Wait(seconds(8))),
-        ("fresh", vec![seen(1, 7, 0)], vec![seen(1, 7, 0)], 0, Wait(seconds(25))),
-        ("no clock", vec![seen(1, 7, 0)], vec![seen(1, 7, 0)], 24, Wait(seconds(1))),
-        ("no clock, watched", vec![seen(1, 7, 0)], vec![seen(1, 7, 0)], 25, Decided(Stopped)),
+        ("no heartbeat", vec![], vec![], 0, missing()),
+        ("long lost", vec![seen(1, 7, 61)], vec![seen(1, 7, 61)], 0, stopped(61, 41)),
+        ("just overdue", vec![seen(1, 7, 20)], vec![seen(1, 7, 30)], 10, stopped(30, 10)),
+        ("soon overdue", vec![seen(1, 7, 20)], vec![seen(1, 7, 22)], 2, due(8)),
+        ("fresh", vec![seen(1, 7, 0)], vec![seen(1, 7, 0)], 0, due(25)),
+        ("no clock", vec![seen(1, 7, 0)], vec![seen(1, 7, 0)], 24, due(1)),
+        ("no clock, watched", vec![seen(1, 7, 0)], vec![seen(1, 7, 0)], 25, stopped(25, 25)),
         ("next beat", vec![seen(1, 7, 19)], vec![seen(1, 8, 0)], 1, alive()),
         ("returned", vec![seen(1, 7, 900)], vec![seen(1, 8, 0)], 1, alive()),
         ("first beat", vec![], vec![seen(1, 1, 0)], 1, alive()),
@@ -54,7 +60,7 @@ fn a_cluster_lives_if_a_beat_changes_and_has_stopped_if_the_next_is_overdue() {
             vec![seen(1, 7, 5)],
             vec![seen(1, 9, 40)],
             75,
-            Decided(Alive(None)),
+            unnamed(),
         ),
         ("rebuilt", vec![seen(1, 7, 90)], vec![seen(1, 7, 91), seen(2, 1, 0)], 1, alive()),
         (
@@ -62,15 +68,19 @@ fn a_cluster_lives_if_a_beat_changes_and_has_stopped_if_the_next_is_overdue() {
             vec![seen(1, 7, 90), seen(2, 1, 15)],
             vec![seen(1, 7, 91), seen(2, 1, 16)],
             1,
-            Wait(seconds(14)),
+            due(14),
         ),
-        ("damaged", vec![damaged("a")], vec![damaged("a")], 5, Wait(seconds(20))),
-        ("damaged anew", vec![damaged("a")], vec![damaged("b")], 5, Decided(Alive(None))),
-        ("copied again", vec![seen(1, 7, 9)], vec![copied_again], 25, Decided(Stopped)),
-        ("vanished", vec![seen(1, 7, 9)], vec![], 5, Wait(seconds(20))),
-        ("expired", vec![seen(1, 7, 900)], vec![], 5, Decided(Unknown)),
+        ("damaged", vec![damaged("a")], vec![damaged("a")], 5, due(20)),
+        ("damaged anew", vec![damaged("a")], vec![damaged("b")], 5, unnamed()),
+        ("copied again", vec![seen(1, 7, 9)], vec![copied_again], 25, stopped(25, 25)),
+        ("vanished", vec![seen(1, 7, 9)], vec![], 5, due(20)),
+        ("expired", vec![seen(1, 7, 900)], vec![], 5, missing()),
     ] {
-        assert_eq!(judge(&first, &last, seconds(watched)), expected, "{case}");
+        let judged = match find_new_beat(&first, &last) {
+            Some(moves) => (moves, Duration::ZERO),
+            None => judge_unchanged(&first, &last, seconds(watched)),
+        };
+        assert_eq!(judged, expected, "{case}");
     }
 }
 
@@ -82,9 +92,9 @@ fn bucket(cloud: Cloud) -> Arc<MemoryBucket> {
 }
 
 /// Returns the verdict on the cluster `own`, and the seconds that it has taken.
-async fn watch(store: &Store) -> Result<(Liveness, u64), StoreError> {
+async fn watch(store: &Store) -> Result<(Pulse, u64), StoreError> {
     let began = Instant::now();
-    let watch = Watch::begin(store).await?;
+    let watch = Monitor::begin(store).await?;
     let liveness = watch.verdict(store, series("own", 1).cluster, drop).await?;
     Ok((liveness, began.elapsed().as_secs()))
 }
@@ -101,7 +111,7 @@ async fn a_watch_lasts_only_as_long_as_its_own_clusters_heartbeat_requires() {
                 store.write_heartbeat(other, &beat(other, counter)).await.unwrap();
             }
         }
-        assert_eq!(watch(&store).await.unwrap(), (Liveness::Unknown, 0));
+        assert_eq!(watch(&store).await.unwrap(), (Pulse::Foreign, 0));
 
         store.write_heartbeat(own, &beat(own, 1)).await.unwrap();
         let next_beat = async {
@@ -109,17 +119,17 @@ async fn a_watch_lasts_only_as_long_as_its_own_clusters_heartbeat_requires() {
             store.write_heartbeat(own, &beat(own, 2)).await.unwrap();
         };
         let (verdict, ()) = tokio::join!(watch(&store), next_beat);
-        assert_eq!(verdict.unwrap(), (Liveness::Alive(Some("s1".to_owned())), 20));
+        assert_eq!(verdict.unwrap(), (Pulse::Moves(Some("s1".to_owned())), 20));
 
         let clone_beats = async {
             sleep(POLL).await;
             store.write_heartbeat(others[0], &beat(others[0], 250)).await.unwrap();
         };
         let (verdict, ()) = tokio::join!(watch(&store), clone_beats);
-        assert_eq!(verdict.unwrap(), (Liveness::Stopped, 25));
+        assert!(matches!(verdict.unwrap(), (Pulse::Stopped { quiet, .. }, 25) if quiet == seconds(25)));
 
         sleep(seconds(5)).await;
-        assert_eq!(watch(&store).await.unwrap(), (Liveness::Stopped, 0));
+        assert!(matches!(watch(&store).await.unwrap(), (Pulse::Stopped { .. }, 0)));
     }
 }
 

@@ -1,6 +1,6 @@
 //! The heartbeat in each store: who writes it, when it stops, and what it costs.
 
-use backup::{Fingerprint, Heartbeat, Liveness, Watch};
+use backup::{Fingerprint, Heartbeat, Monitor, Pulse};
 use model::backup::{Cloud, StoreLocation};
 
 use super::cluster::FIRST_ROOT;
@@ -32,8 +32,8 @@ fn beats(store: &MemoryStore) -> Vec<Heartbeat> {
     beats.map(|(_, object)| Heartbeat::decode(&object.content).unwrap()).collect()
 }
 
-async fn liveness(store: &MemoryStore) -> Liveness {
-    let watch = Watch::begin(store).await.unwrap();
+async fn liveness(store: &MemoryStore) -> Pulse {
+    let watch = Monitor::begin(store).await.unwrap();
     watch.verdict(store, Fingerprint::new(FIRST_ROOT, "dc1"), drop).await.unwrap()
 }
 
@@ -45,7 +45,7 @@ async fn only_a_leader_with_a_quorum_beats_and_the_next_one_continues() {
         sleep(TAKES).await;
         let standby = start(&fixture, "bb", &store);
         sleep(MINUTE).await;
-        assert_eq!(liveness(&store).await, Liveness::Alive(Some("a".to_owned())));
+        assert_eq!(liveness(&store).await, Pulse::Moves(Some("a".to_owned())));
         assert_eq!(beats(&store)[0].counter, 5);
 
         leader.stop().await;
@@ -55,10 +55,10 @@ async fn only_a_leader_with_a_quorum_beats_and_the_next_one_continues() {
         assert_eq!(beats(&store).len(), 1);
 
         fixture.cluster.servers_away(true);
-        assert_eq!(liveness(&store).await, Liveness::Stopped);
+        assert!(matches!(liveness(&store).await, Pulse::Stopped { .. }));
         fixture.cluster.servers_away(false);
         sleep(2 * MINUTE).await;
-        assert_eq!(liveness(&store).await, Liveness::Alive(Some("bb".to_owned())));
+        assert_eq!(liveness(&store).await, Pulse::Moves(Some("bb".to_owned())));
         standby.kill().await;
     }
 }

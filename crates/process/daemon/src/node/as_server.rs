@@ -8,10 +8,10 @@ use agent::checks::Fetcher;
 use anyhow::{Context as _, Result};
 use authority::directory::Identity;
 use config::Settings;
-use consensus::{Disk, MemoryDisk};
+use consensus::{Disk, MemoryDisk, Transport};
 use data_dir::kept_files;
 use data_dir::layout::LOG_DIR;
-use formation::peers_file;
+use formation::{PromiseFile, peers_file};
 use formation::server_config::{bootstrap_mode, open_history, raft_config, server_config};
 use identity::secured;
 use interop::calls;
@@ -35,11 +35,12 @@ pub(super) async fn start(
     settings: &Settings,
     identity: Option<&Identity>,
     place: Option<Place>,
+    promise: Option<&PromiseFile>,
     network: &Network,
     workers: &Handle,
     tasks: &Tasks,
 ) -> Result<Arc<Server>> {
-    let server = Arc::new(open(settings, identity, place.as_ref(), network).await?);
+    let server = Arc::new(open(settings, identity, place.as_ref(), promise, network).await?);
     if let Err(error) = accept_state(settings, place.as_ref(), &server, network).await {
         server.shutdown().await;
         return Err(error);
@@ -62,6 +63,7 @@ async fn open(
     settings: &Settings,
     identity: Option<&Identity>,
     place: Option<&Place>,
+    promise: Option<&PromiseFile>,
     network: &Network,
 ) -> Result<Server> {
     let data_dir = settings.node.data_dir.as_deref();
@@ -83,7 +85,10 @@ async fn open(
         mode = BootstrapMode::Join;
     }
 
-    let transport = Arc::new(PoolTransport::new(network.connections.clone()));
+    let mut transport: Arc<dyn Transport> = Arc::new(PoolTransport::new(network.connections.clone()));
+    if let Some(promise) = promise {
+        transport = promise.gate(transport);
+    }
     let context = GossipContext {
         gossip: &network.lan,
         config: &config,

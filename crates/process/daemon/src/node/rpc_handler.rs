@@ -1,9 +1,10 @@
-//! Counts and traces the requests of other members, and passes them to the server or to the doctor's reporter.
+//! Counts and traces the requests of other members, and passes them to the server, the recovery or the doctor's reporter.
 
 use std::sync::{Arc, LazyLock};
 
 use bytes::Bytes;
 use examiner::Reporter;
+use formation::Recovery;
 use futures::future::BoxFuture;
 use metrics::Counter;
 use rpc::{
@@ -16,6 +17,7 @@ use spans::Tracer;
 pub(super) struct CountingHandler {
     pub(super) server: Arc<dyn RpcHandler>,
     pub(super) reporter: Arc<Reporter>,
+    pub(super) recovery: Option<Recovery>,
     pub(super) tracer: Option<Tracer>,
 }
 
@@ -55,6 +57,9 @@ impl RpcHandler for CountingHandler {
     }
 
     fn raft_message(&self, message: Bytes) -> BoxFuture<'static, Bytes> {
+        if let Some(response) = self.recovery.as_ref().and_then(|it| it.respond(&message)) {
+            return response;
+        }
         self.reporter.respond(&message).unwrap_or_else(|| self.server.raft_message(message))
     }
 }

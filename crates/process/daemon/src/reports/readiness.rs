@@ -3,8 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use formation::Recovery;
 use futures::FutureExt as _;
 use rpc::Cluster;
+use server::NotReady;
 
 use crate::node::Node;
 use crate::role::Role;
@@ -16,9 +18,14 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 pub(crate) fn endpoint(node: &Node) -> api::Readiness {
     let role = node.role.clone();
     let cluster = node.cluster.clone();
+    let problems = node.recovery.as_ref().map(Recovery::problems);
     Arc::new(move || match &role {
         Role::Server(server) => {
-            std::future::ready(server.readiness().map_err(|reason| reason.to_string())).boxed()
+            let explain = |reason: NotReady| {
+                let waits_for = problems.as_ref().and_then(|all| all.borrow().first().cloned());
+                waits_for.filter(|_| reason == NotReady::NoLeader).unwrap_or_else(|| reason.to_string())
+            };
+            std::future::ready(server.readiness().map_err(explain)).boxed()
         }
         Role::Client(_) => reaches_leader(cluster.clone()).boxed(),
     })

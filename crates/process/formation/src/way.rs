@@ -25,7 +25,9 @@ pub(crate) fn decide(
         is_server: settings.server.enabled,
         init: wanted.init,
         restore,
-        has_join_token: wanted.has_join_token(),
+        // Every server has a lasting token, also the one that a person rebuilds the cluster on.
+        has_join_token: wanted.has_join_token()
+            && !(restore.is_some() && join_token::lasting(settings).is_some()),
         auto_encrypt: wanted.auto_encrypt,
     };
     let is_rebuilding = staging::is_begun(dir);
