@@ -292,7 +292,10 @@ async fn within<T>(limit: Duration, work: impl Future<Output = io::Result<T>>) -
 ///
 /// # Errors
 /// If the connection fails.
-pub async fn send(stream: &mut (impl AsyncWrite + Unpin), value: &impl Serialize) -> io::Result<()> {
+pub async fn send(
+    stream: &mut (impl AsyncWrite + Unpin),
+    value: &impl Serialize,
+) -> io::Result<()> {
     let mut bytes = vec![0; 4];
     wire::compact::write_tagged(&mut bytes, value).map_err(io::Error::other)?;
     let length = u32::try_from(bytes.len() - 4).map_err(io::Error::other)?;

@@ -78,9 +78,9 @@ pub use handover::{
 };
 pub use inbound::RequestPermit;
 pub use listener::{Listener, ListenerConfig, MeetingHandler};
-pub use preface::MEETING;
 pub use liveness::{Delivery, Tracked};
 pub use pool::{Pool, PoolConfig};
+pub use preface::MEETING;
 pub use proof::KeyProof;
 pub use protocol::{
     Consistency, FeatureLevel, Hop, Meta, OperateOptions, ReadOptions, Request, Response,

@@ -127,7 +127,14 @@ impl Listener {
         config: ListenerConfig,
     ) -> io::Result<Self> {
         let socket = TcpListener::from_std(sockets::tcp(address, families, BACKLOG, |_| Ok(()))?)?;
-        Ok(Self { socket, config, raft_runtime: None, hashicorp: None, meetings: None, proof: None })
+        Ok(Self {
+            socket,
+            config,
+            raft_runtime: None,
+            hashicorp: None,
+            meetings: None,
+            proof: None,
+        })
     }
 
     /// Moves the connections for Raft messages to this runtime after their handshake.

@@ -97,7 +97,9 @@ pub(crate) fn fetch_for_agent(
         fetch(&request, (!flags.clone).then_some(successor), console)?;
     if let Some((_, description)) = point {
         let why = match request.wish.is_latest() {
-            _ if fetched.has_doubts => "The backup may have a later state, as the warnings above say",
+            _ if fetched.has_doubts => {
+                "The backup may have a later state, as the warnings above say"
+            }
             true if backup::location::split_parameters(backup).1.contains("as_of=") => {
                 "That is the newest state in the bucket's versions up to the time of as_of"
             }
@@ -111,7 +113,10 @@ pub(crate) fn fetch_for_agent(
 }
 
 /// Fetches the latest state of a store for a recovery, which has watched the heartbeats itself.
-pub(crate) fn fetch_latest(request: LatestRequest<'_>, console: &mut Console<'_>) -> Result<Fetched> {
+pub(crate) fn fetch_latest(
+    request: LatestRequest<'_>,
+    console: &mut Console<'_>,
+) -> Result<Fetched> {
     let LatestRequest { store, keys, settings, plan } = request;
     let identity = Vec::from_iter(keys.is_some().then(|| "-".to_owned()));
     let flags = RebuildFlags { identity, assume_lost: true, ..RebuildFlags::default() };

@@ -116,7 +116,9 @@ impl Testimony {
         let (_, certificate) = x509_parser::parse_x509_certificate(chain.first()?).ok()?;
         let key = &certificate.public_key().subject_public_key.data;
         let signed = [TESTIMONY_CONTEXT, &challenge.0, &self.statement].concat();
-        UnparsedPublicKey::new(&ECDSA_P256_SHA256_ASN1, key).verify(&signed, &self.signature).ok()?;
+        UnparsedPublicKey::new(&ECDSA_P256_SHA256_ASN1, key)
+            .verify(&signed, &self.signature)
+            .ok()?;
         Some(&self.statement)
     }
 }
@@ -158,8 +160,14 @@ mod tests {
         let chain = roots::chain_pem(&certificate.unwrap(), &authority.roots);
         let challenge = Challenge::random();
         let sign = |key| {
-            Testimony::sign(b"seen".to_vec(), challenge, key, chain.clone(), authority.roots.clone())
-                .unwrap()
+            Testimony::sign(
+                b"seen".to_vec(),
+                challenge,
+                key,
+                chain.clone(),
+                authority.roots.clone(),
+            )
+            .unwrap()
         };
         let root = crate::hash(&first.roots.all[0].certificate);
         let week_later = NOW_MS + 7 * 86_400_000;

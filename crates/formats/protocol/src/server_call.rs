@@ -24,8 +24,14 @@ pub enum ServerCall {
 }
 
 impl ServerCall {
-    const ALL: [Self; 6] =
-        [Self::Generation, Self::StoreTrial, Self::StoreTests, Self::History, Self::Report, Self::Recovery];
+    const ALL: [Self; 6] = [
+        Self::Generation,
+        Self::StoreTrial,
+        Self::StoreTests,
+        Self::History,
+        Self::Report,
+        Self::Recovery,
+    ];
 
     /// Returns the call that a message makes; `None` for a message of Raft.
     pub fn of(message: &[u8]) -> Option<Self> {

@@ -20,7 +20,8 @@ use uuid::Uuid;
 
 use crate::decision::{Action, Decision, decide};
 use crate::facts::{
-    Attempt, Command, Comparison, Facts, Inspection, Policy, Report, StoreFacts, StoreState, Witness,
+    Attempt, Command, Comparison, Facts, Inspection, Policy, Report, StoreFacts, StoreState,
+    Witness,
 };
 use crate::lease::{LEASE, Lease, Renewal, within};
 use crate::participant::{Participant, Promise, Question, Stage};
@@ -78,8 +79,11 @@ pub trait Surroundings {
     fn ask(&self, question: Question) -> LocalBoxFuture<'_, Survey>;
 
     /// Returns whether this survivor's log has all writes up to the stores' latest point, which has this index.
-    fn has_all<'a>(&'a self, latest: &'a Latest, index: u64)
-    -> LocalBoxFuture<'a, Result<bool, String>>;
+    fn has_all<'a>(
+        &'a self,
+        latest: &'a Latest,
+        index: u64,
+    ) -> LocalBoxFuture<'a, Result<bool, String>>;
 
     /// Returns the id for an attempt.
     fn new_id(&self) -> Uuid;
@@ -273,7 +277,8 @@ impl<S: Surroundings> Coordinator<S> {
         let look = self.look_at_stores(&facts).await;
         let index = look.latest.as_ref().map(|(point, _)| point.index);
         self.inspected.take_if(|inspected| {
-            Some(inspected.index) != index || inspected.expires.is_some_and(|at| at <= Instant::now())
+            Some(inspected.index) != index
+                || inspected.expires.is_some_and(|at| at <= Instant::now())
         });
         facts.inspection = self.inspected.as_ref().map(|inspected| inspected.result.clone());
         facts.own = self.participant.report();
@@ -288,7 +293,8 @@ impl<S: Surroundings> Coordinator<S> {
 
     /// Returns a recent look, and compares this survivor's log with it.
     async fn look_at_stores(&mut self, facts: &Facts) -> Look {
-        let mut expected = Vec::from_iter(facts.survivors().flat_map(|(_, log)| log.stores.clone()));
+        let mut expected =
+            Vec::from_iter(facts.survivors().flat_map(|(_, log)| log.stores.clone()));
         if let Some(Inspected { result: Ok(inspection), .. }) = &self.inspected {
             expected.extend(inspection.stores.iter().cloned());
         }
@@ -304,7 +310,8 @@ impl<S: Surroundings> Coordinator<S> {
         let surroundings = &self.surroundings;
         let open = |url: &str| surroundings.open_store(url);
         let configured = surroundings.stores();
-        let mut look = self.stores.look(&configured, &expected, surroundings.cluster(), &open).await;
+        let mut look =
+            self.stores.look(&configured, &expected, surroundings.cluster(), &open).await;
         let mut comparison = None;
         if let Some(log) = &facts.own.log
             && let Some((point, latest)) = &look.latest
@@ -352,9 +359,12 @@ impl<S: Surroundings> Coordinator<S> {
         } else if let Some(executor) = facts.peers.iter().find(|peer| peer.node == attempt.node) {
             // The report may be older than the promise.
             let survey = self.surroundings.ask(Question::Report).await;
-            let reports = Vec::from_iter(survey.reports.iter().filter(|peer| peer.id == executor.id));
+            let reports =
+                Vec::from_iter(survey.reports.iter().filter(|peer| peer.id == executor.id));
             !reports.is_empty()
-                && reports.iter().all(|peer| !peer.has_leader && peer.promise.as_ref() != Some(&attempt))
+                && reports
+                    .iter()
+                    .all(|peer| !peer.has_leader && peer.promise.as_ref() != Some(&attempt))
         } else {
             self.expire(&attempt, facts).await
         };
@@ -367,7 +377,9 @@ impl<S: Surroundings> Coordinator<S> {
         }
         match self.participant.advance(&attempt, None).await {
             Ok(()) => None,
-            Err(error) => Some(Round::Wait(given_up(format!("its promise can't be removed: {error}")))),
+            Err(error) => {
+                Some(Round::Wait(given_up(format!("its promise can't be removed: {error}"))))
+            }
         }
     }
 
@@ -399,7 +411,8 @@ impl<S: Surroundings> Coordinator<S> {
         command: Option<Command>,
     ) -> Result<Option<String>, Reason> {
         let arbiter = self.look.as_ref().and_then(|(look, ..)| look.arbiter());
-        let Some((url, store)) = arbiter.and_then(|url| Some((url, self.stores.store(url)?))) else {
+        let Some((url, store)) = arbiter.and_then(|url| Some((url, self.stores.store(url)?)))
+        else {
             return Ok(None);
         };
         if command.is_some() {

@@ -112,7 +112,9 @@ impl Lease {
                     Record::Release { attempt } if *attempt == self.attempt => {
                         return Ok(Renewal::Ended);
                     }
-                    Record::Claim { .. } | Record::Release { .. } => return Ok(Renewal::Superseded),
+                    Record::Claim { .. } | Record::Release { .. } => {
+                        return Ok(Renewal::Superseded);
+                    }
                     Record::Removed { .. } | Record::Added => return Ok(Renewal::Ended),
                 }
             }

@@ -27,9 +27,13 @@ pub enum Reason {
         "the stores conflict; 'consul snapshot list -timelines' shows how, and 'consul setup restore -timeline' chooses"
     )]
     Conflict,
-    #[error("the agent {0} knows a later generation than any source has; {COMMAND} goes on without it")]
+    #[error(
+        "the agent {0} knows a later generation than any source has; {COMMAND} goes on without it"
+    )]
     LaterGeneration(String),
-    #[error("the agent {0} knows a later authority than any source has; {COMMAND} goes on without it")]
+    #[error(
+        "the agent {0} knows a later authority than any source has; {COMMAND} goes on without it"
+    )]
     LaterAuthority(String),
     #[error(
         "the agent {node} had a leader {} s after the last heartbeat, so writes may be missing; {COMMAND} goes on without them",
@@ -40,7 +44,9 @@ pub enum Reason {
     HasBackup(String),
     #[error("the cluster is lost, and the setting recovery is off; {COMMAND} brings it back")]
     RecoveryIsOff,
-    #[error("no store has a heartbeat, so the cluster may still be running; if it is lost, run {COMMAND}")]
+    #[error(
+        "no store has a heartbeat, so the cluster may still be running; if it is lost, run {COMMAND}"
+    )]
     NoHeartbeat,
     #[error(
         "{0} has no conditional create, so two recoveries could run at once; if the cluster is lost, run {COMMAND}"
@@ -48,7 +54,9 @@ pub enum Reason {
     NoArbiter(String),
     #[error("the backup can't be used: {0}; mend that, or run {COMMAND}")]
     Unusable(String),
-    #[error("the join token is revoked or has expired, so it recovers nothing; replace it, or run {COMMAND}")]
+    #[error(
+        "the join token is revoked or has expired, so it recovers nothing; replace it, or run {COMMAND}"
+    )]
     TokenRevoked,
     #[error("the setting voters is missing, so this server only joins a running cluster")]
     NoVoters,
@@ -84,7 +92,9 @@ pub enum Reason {
         "the agent {0} has known a cluster, but no store has its backup; mount the store, or name the right one in backup.stores"
     )]
     KnownCluster(String),
-    #[error("{0} was removed from the cluster's backup, and has no successor; 'consul setup restore' can still read it")]
+    #[error(
+        "{0} was removed from the cluster's backup, and has no successor; 'consul setup restore' can still read it"
+    )]
     NoSuccessor(String),
     #[error(
         "no store has a backup, and the join token may not found a cluster (any more); mount the store, or for a new \

@@ -103,7 +103,11 @@ fn samples() -> Vec<(&'static str, Value, Value)> {
         alone("backup.allow", json!(["/b"])),
         alone("backup.heartbeat_url", json!("https://h/x")),
         ("recovery.after", json!({"server": true}), json!("2m")),
-        ("recovery.identity_file", json!({"server": true, "recovery": {"after": "2m"}}), json!("/k")),
+        (
+            "recovery.identity_file",
+            json!({"server": true, "recovery": {"after": "2m"}}),
+            json!("/k"),
+        ),
         alone("disable_coordinates", json!(true)),
         alone("acl_datacenter", json!("dc1")),
         ("acl_replication_token", json!({"acl_datacenter": "dc2"}), json!("root")),

@@ -77,7 +77,11 @@ impl Running<'_> {
         let is_leaving = match &exit {
             Exit::Leave(_) => true,
             Exit::Signal(signal) => leaves(&self.reload.current, *signal),
-            Exit::Release(_) | Exit::Failed(_) | Exit::Restart(_) | Exit::JoinFailed | Exit::HttpEnded(_) => false,
+            Exit::Release(_)
+            | Exit::Failed(_)
+            | Exit::Restart(_)
+            | Exit::JoinFailed
+            | Exit::HttpEnded(_) => false,
         };
         if let Exit::Restart(restart) = &exit {
             print_notice("==> Restarting...");

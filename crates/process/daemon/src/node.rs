@@ -93,9 +93,16 @@ impl Node {
         let role = if settings.server.enabled {
             let promise = settings.node.data_dir.as_deref().map(PromiseFile::open).transpose()?;
             let identity = identity.as_ref();
-            let server =
-                as_server::start(settings, identity, place, promise.as_ref(), &network, workers, &tasks)
-                    .await?;
+            let server = as_server::start(
+                settings,
+                identity,
+                place,
+                promise.as_ref(),
+                &network,
+                workers,
+                &tasks,
+            )
+            .await?;
             if let Some(promise) = promise {
                 let parts = RecoveryParts {
                     server: Arc::clone(&server),

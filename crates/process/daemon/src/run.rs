@@ -53,8 +53,15 @@ pub fn agent(settings: Settings, arguments: &Arguments) -> anyhow::Result<u8> {
         let notifier = Notifier::from_environment();
         let workers = Workers::start(&settings)?;
         let resources = Resources { open_files, workers: workers.handle(), tracer };
-        let mut process =
-            Process { log: &log, metrics: &metrics, signals, notifier, progress, resources, restart: None };
+        let mut process = Process {
+            log: &log,
+            metrics: &metrics,
+            signals,
+            notifier,
+            progress,
+            resources,
+            restart: None,
+        };
         let status = Box::pin(start::run(settings, arguments, &mut process)).await;
         restart = process.restart;
         status

@@ -87,7 +87,8 @@ pub(crate) async fn claim_restore(
         is_commanded: true,
     };
     let store = open_store(settings, &claim.store).map_err(|cause| anyhow!(cause))?;
-    match Lease::new(Arc::new(store), attempt.id, attempt.node.clone(), claim.number).claim().await {
+    match Lease::new(Arc::new(store), attempt.id, attempt.node.clone(), claim.number).claim().await
+    {
         Ok(true) => Ok(Some(Promise { attempt, stage: Stage::Started, claim: Some(claim) })),
         Ok(false) => bail!("the rebuild is refused: another server has just begun one"),
         Err(cause) => {
@@ -134,7 +135,11 @@ async fn with_strangers(settings: &Settings, command: Command) -> Facts {
         match meeting::connect(address, PROBE_TIMEOUT).await {
             Listener::Nothing => None,
             // It will join the rebuilt cluster. A new one would have another authority than its token names.
-            Listener::Greeter(_, greeting) if greeting.is_waiting && command == Command::Restore => None,
+            Listener::Greeter(_, greeting)
+                if greeting.is_waiting && command == Command::Restore =>
+            {
+                None
+            }
             Listener::Greeter(..) | Listener::Silent => Some(address.to_string()),
         }
     });

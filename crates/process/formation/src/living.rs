@@ -95,7 +95,8 @@ pub(crate) async fn gather(
         looks.push(Either::Right(examiner.look_at_unread(store)));
     }
     while let Some(store) = looks.next().await {
-        let lives = matches!(store.state, StoreState::Backup(Backup { pulse: Pulse::Moves(_), .. }));
+        let lives =
+            matches!(store.state, StoreState::Backup(Backup { pulse: Pulse::Moves(_), .. }));
         facts.stores.push(store);
         if lives {
             break;

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use bodies::recovery::{RecoveryPlan, RecoveryServer, RecoveryStore};
 use bootstrap::{
-    Action, Command, Coordinator, Decision, Facts, Report, Source, StoreState, Surroundings, decide,
-    warnings,
+    Action, Command, Coordinator, Decision, Facts, Report, Source, StoreState, Surroundings,
+    decide, warnings,
 };
 use data_encoding::HEXLOWER;
 use tokio::time::{Instant, sleep};
@@ -80,13 +80,16 @@ impl Proposal {
             Decision::Wait(reason) => reason.to_string(),
             Decision::Inspect(store) => format!("{store} has not been read"),
             Decision::Act(chosen) => {
- let chosen = action.insert(chosen);
- describe(&chosen.node, chosen.source.as_ref()) }
+                let chosen = action.insert(chosen);
+                describe(&chosen.node, chosen.source.as_ref())
+            }
         };
 
-        let source = action.as_ref().and_then(|action| Some((&action.node, action.source.as_ref()?)));
+        let source =
+            action.as_ref().and_then(|action| Some((&action.node, action.source.as_ref()?)));
         for server in facts.servers() {
-            plan.servers.push(server_row(server, source == Some((&server.node, &Source::Survivor))));
+            plan.servers
+                .push(server_row(server, source == Some((&server.node, &Source::Survivor))));
         }
         plan.servers.sort_by(|one, other| one.node.cmp(&other.node));
         for store in &facts.stores {

@@ -54,7 +54,8 @@ impl Latest {
         backup.recipients.clear();
         let rebuild = Rebuild { source: store, is_clone: false, names_all_stores: false };
         let mut plan = draft_backup(&settings, Some(rebuild), false)?;
-        let fetched = fetch(LatestRequest { store, keys, settings: &settings, plan: plan.as_mut() })?;
+        let fetched =
+            fetch(LatestRequest { store, keys, settings: &settings, plan: plan.as_mut() })?;
         Ok(Self { fetched, plan })
     }
 
@@ -63,8 +64,11 @@ impl Latest {
         staging::begin(dir)?;
         let folder = staging::folder(dir);
         let applicant = Applicant::new(settings, &folder)?;
-        let snapshot =
-            Snapshot { fetched: self.fetched, purpose: Purpose::Rebuild, skipped_prefixes: Vec::new() };
+        let snapshot = Snapshot {
+            fetched: self.fetched,
+            purpose: Purpose::Rebuild,
+            skipped_prefixes: Vec::new(),
+        };
         let rebuilt = restore::restore(settings, &folder, snapshot).await?;
         succeed(&applicant, &rebuilt, self.plan)
     }

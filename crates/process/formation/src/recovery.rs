@@ -73,12 +73,13 @@ impl Recovery {
     pub fn start(settings: &Settings, parts: RecoveryParts<'_>, tasks: &Tasks) -> Result<Self> {
         let RecoveryParts { server, identity, lan, transport, promise } = parts;
         let settings = Arc::new(settings.clone());
-        let cluster = identity.filter(|identity| identity.membership.is_some()).and_then(|identity| {
-            Fingerprint::of_roots(&identity.roots, &settings.node.datacenter)
-        });
+        let cluster = identity
+            .filter(|identity| identity.membership.is_some())
+            .and_then(|identity| Fingerprint::of_roots(&identity.roots, &settings.node.datacenter));
         let survivor = Arc::new(Survivor::new(Arc::clone(&settings), server, promise.clone()));
         let participant = Arc::new(Participant::new(survivor.clone(), promise.found.clone()));
-        let meetings = Arc::new(Meetings::new(Arc::clone(&settings), Arc::clone(&participant), false));
+        let meetings =
+            Arc::new(Meetings::new(Arc::clone(&settings), Arc::clone(&participant), false));
         let surroundings = SurvivorSurroundings {
             survivor,
             meetings: Arc::clone(&meetings),
@@ -92,8 +93,13 @@ impl Recovery {
         let (problem_sender, problems) = watch::channel(Vec::new());
         let (restart_sender, restart) = watch::channel(None);
         let coordinator = Coordinator::new(surroundings, Arc::clone(&participant));
-        let rounds =
-            Rounds::new(coordinator, Arc::clone(&participant), orders, problem_sender, restart_sender);
+        let rounds = Rounds::new(
+            coordinator,
+            Arc::clone(&participant),
+            orders,
+            problem_sender,
+            restart_sender,
+        );
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let stopped = tasks.stopped();
         let (ended_sender, ended) = oneshot::channel::<()>();
@@ -114,7 +120,15 @@ impl Recovery {
         }));
 
         let has_voters = settings.server.voters.is_some();
-        Ok(Self { participant, meetings, promise, orders: order_sender, problems, restart, has_voters })
+        Ok(Self {
+            participant,
+            meetings,
+            promise,
+            orders: order_sender,
+            problems,
+            restart,
+            has_voters,
+        })
     }
 
     /// Shows or carries out a person's recovery.

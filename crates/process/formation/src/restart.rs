@@ -36,7 +36,10 @@ impl Restart {
     pub fn execute(self) -> Result<!> {
         let mut arguments = env::args_os();
         let mut command = Command::new(env::current_exe().context("finding this program")?);
-        command.arg0(arguments.next().unwrap_or_default()).args(arguments).env_remove(KEYS_VARIABLE);
+        command
+            .arg0(arguments.next().unwrap_or_default())
+            .args(arguments)
+            .env_remove(KEYS_VARIABLE);
         if !self.keys.is_empty() {
             let (reader, mut writer) = io::pipe()?;
             writer.write_all(self.keys.as_bytes())?;

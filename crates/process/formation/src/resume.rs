@@ -62,7 +62,10 @@ pub fn resume(settings: &Settings, fetch: FetchLatest<'_>) -> Result<bool> {
         (Stage::Restarting, Some(Source::Store(store))) if !was_committed => {
             if let Err(error) = rebuild_in_place(settings, dir, store, fetch) {
                 let cause = label::shown(&error).to_string();
-                print_notice(&format!("==> WARNING: the recovery has failed: {}", printable(&cause)));
+                print_notice(&format!(
+                    "==> WARNING: the recovery has failed: {}",
+                    printable(&cause)
+                ));
                 staging::forget(dir)?;
                 give_up(settings, &file, &promise)?;
                 return Ok(false);

@@ -63,7 +63,8 @@ pub(crate) fn run(
 
     let (status, shown) = watch::channel("looking for the cluster".to_owned());
     let (order_sender, orders) = mpsc::channel(1);
-    let ports = Ports::open(&settings, Arc::clone(&meetings), endpoint::service(shown, order_sender))?;
+    let ports =
+        Ports::open(&settings, Arc::clone(&meetings), endpoint::service(shown, order_sender))?;
     let surroundings = EmptySurroundings::new(settings, meetings, token);
     let mut waiting = Waiting {
         applicant,
@@ -173,7 +174,12 @@ impl Waiting<'_> {
         token.servers.extend(self.coordinator.surroundings().callers());
         match self.ports.block_on(join::ask(self.applicant, &token, false)) {
             Ok(grant) => {
-                join::accept(self.applicant, Invitation { servers: contacts, ..token }, grant, None)?;
+                join::accept(
+                    self.applicant,
+                    Invitation { servers: contacts, ..token },
+                    grant,
+                    None,
+                )?;
                 PromiseFile::open(self.applicant.dir)?.save(None)?;
                 Ok(Ok(()))
             }
@@ -243,9 +249,11 @@ impl Waiting<'_> {
         let verb = if attempt.source.is_some() { "Recovering" } else { "Founding" };
         print_notice(&format!("==> {verb} the cluster..."));
         self.status.send_replace(format!("this server is {} the cluster", verb.to_lowercase()));
-        let renewals = self.coordinator.lease().map(|lease| self.ports.spawn(async move {
-            lease.keep().await;
-        }));
+        let renewals = self.coordinator.lease().map(|lease| {
+            self.ports.spawn(async move {
+                lease.keep().await;
+            })
+        });
         let staged = if attempt.source.is_some() { self.stage_recovery() } else { Ok(()) };
         // Two renewals at once would take each other's numbers.
         renewals.iter().for_each(tokio::task::JoinHandle::abort);

@@ -127,10 +127,15 @@ async fn keep_calling(
     loop {
         let began = Instant::now();
         let mut rate = Rate::USUAL;
-        if let Some((token, identity)) = read_token(settings).await.zip(read_identity(settings).await) {
+        if let Some((token, identity)) =
+            read_token(settings).await.zip(read_identity(settings).await)
+        {
             let contacts = Contacts::of(&identity, settings).await;
             let calls = contacts.addresses().await.into_iter();
-            join_all(calls.map(|address| Box::pin(testify(address, settings, &identity, sighting)))).await;
+            join_all(
+                calls.map(|address| Box::pin(testify(address, settings, &identity, sighting))),
+            )
+            .await;
             let may_found = token.lasting.as_ref().is_some_and(|it| now_ms() < it.founds_until_ms);
             if may_found && !uses_cloud(settings, &contacts) {
                 rate = Rate::FOUNDING;

@@ -253,7 +253,9 @@ impl RpcHandler for MemberHandler {
                 core.local.journal.answer(&message).await
             }),
             // The process around this server answers these, since they are about the whole agent.
-            Some(ServerCall::Report | ServerCall::Recovery) => Box::pin(std::future::ready(Bytes::new())),
+            Some(ServerCall::Report | ServerCall::Recovery) => {
+                Box::pin(std::future::ready(Bytes::new()))
+            }
             None if core.local.too_old.has_sent(&message) => {
                 Box::pin(std::future::ready(Bytes::new()))
             }

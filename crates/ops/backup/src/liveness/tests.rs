@@ -55,13 +55,7 @@ fn a_cluster_lives_if_a_beat_changes_and_has_stopped_if_the_next_is_overdue() {
         ("next beat", vec![seen(1, 7, 19)], vec![seen(1, 8, 0)], 1, alive()),
         ("returned", vec![seen(1, 7, 900)], vec![seen(1, 8, 0)], 1, alive()),
         ("first beat", vec![], vec![seen(1, 1, 0)], 1, alive()),
-        (
-            "lost during the build",
-            vec![seen(1, 7, 5)],
-            vec![seen(1, 9, 40)],
-            75,
-            unnamed(),
-        ),
+        ("lost during the build", vec![seen(1, 7, 5)], vec![seen(1, 9, 40)], 75, unnamed()),
         ("rebuilt", vec![seen(1, 7, 90)], vec![seen(1, 7, 91), seen(2, 1, 0)], 1, alive()),
         (
             "one of two generations is recent",
@@ -126,7 +120,9 @@ async fn a_watch_lasts_only_as_long_as_its_own_clusters_heartbeat_requires() {
             store.write_heartbeat(others[0], &beat(others[0], 250)).await.unwrap();
         };
         let (verdict, ()) = tokio::join!(watch(&store), clone_beats);
-        assert!(matches!(verdict.unwrap(), (Pulse::Stopped { quiet, .. }, 25) if quiet == seconds(25)));
+        assert!(
+            matches!(verdict.unwrap(), (Pulse::Stopped { quiet, .. }, 25) if quiet == seconds(25))
+        );
 
         sleep(seconds(5)).await;
         assert!(matches!(watch(&store).await.unwrap(), (Pulse::Stopped { .. }, 0)));

@@ -49,7 +49,8 @@ fn backup(facts: &mut Facts) -> &mut Backup {
 
 fn testify(facts: &mut Facts, change: impl FnOnce(&mut Witness)) {
     let node = "app".to_owned();
-    let mut witness = Witness { node, generation: Some(GENERATION), root_count: 2, leader_ago: None };
+    let mut witness =
+        Witness { node, generation: Some(GENERATION), root_count: 2, leader_ago: None };
     change(&mut witness);
     facts.peers[0].witnesses.push(witness);
 }
@@ -122,7 +123,9 @@ fn every_reason_to_wait_outranks_founding_and_recovering() {
                 ("join c:8300", |facts| facts.peers[1].has_leader = true),
                 ("Stranger", |facts| facts.strangers.push("d:8300".to_owned())),
                 ("AgentHasLeader", |facts| testify(facts, |it| it.leader_ago = Some(seconds(9)))),
-                ("Unreadable", |facts| _ = add_store(facts, StoreState::Unreadable("403".to_owned()))),
+                ("Unreadable", |facts| {
+                    _ = add_store(facts, StoreState::Unreadable("403".to_owned()))
+                }),
                 ("Vanished", |facts| add_store(facts, StoreState::Empty).expects_backup = true),
                 ("Conflict", |facts| facts.conflict = Some("two heads".to_owned())),
                 ("OtherVoters", |facts| facts.peers[0].voters = Some(5)),
@@ -266,7 +269,9 @@ fn a_person_needs_one_server_and_overrules_no_sign_of_life() {
             ("s from its log", |facts| (facts.stores, facts.latest) = (Vec::new(), None)),
             ("s from store", |facts| facts.own = survivor("s", 80, false)),
             ("a from store", |facts| facts.own = empty("a")),
-            ("HasSurvivor", |facts| facts.peers.push(std::mem::replace(&mut facts.own, empty("a")))),
+            ("HasSurvivor", |facts| {
+                facts.peers.push(std::mem::replace(&mut facts.own, empty("a")))
+            }),
             ("HeartbeatIsDue", |facts| backup(facts).pulse = Pulse::Due),
             ("NoSource", |facts| *facts = alone(Command::Recover, new())),
         ],
@@ -277,5 +282,7 @@ fn a_person_needs_one_server_and_overrules_no_sign_of_life() {
     assert_eq!(shown(&decide(&facts)), "Unreadable");
     facts.stores[1].is_optional = true;
     assert_eq!(shown(&decide(&facts)), "a from store");
-    assert!(matches!(&warnings(&facts)[..], [Reason::Unreadable { store, .. }] if store == "second"));
+    assert!(
+        matches!(&warnings(&facts)[..], [Reason::Unreadable { store, .. }] if store == "second")
+    );
 }

@@ -11,8 +11,8 @@ use config::Settings;
 use consensus::{Disk, MemoryDisk, Transport};
 use data_dir::kept_files;
 use data_dir::layout::LOG_DIR;
-use formation::{PromiseFile, peers_file};
 use formation::server_config::{bootstrap_mode, open_history, raft_config, server_config};
+use formation::{PromiseFile, peers_file};
 use identity::secured;
 use interop::calls;
 use interop::guards::Guards;
@@ -85,7 +85,8 @@ async fn open(
         mode = BootstrapMode::Join;
     }
 
-    let mut transport: Arc<dyn Transport> = Arc::new(PoolTransport::new(network.connections.clone()));
+    let mut transport: Arc<dyn Transport> =
+        Arc::new(PoolTransport::new(network.connections.clone()));
     if let Some(promise) = promise {
         transport = promise.gate(transport);
     }

@@ -23,7 +23,9 @@ pub(crate) fn endpoint(node: &Node) -> api::Readiness {
         Role::Server(server) => {
             let explain = |reason: NotReady| {
                 let waits_for = problems.as_ref().and_then(|all| all.borrow().first().cloned());
-                waits_for.filter(|_| reason == NotReady::NoLeader).unwrap_or_else(|| reason.to_string())
+                waits_for
+                    .filter(|_| reason == NotReady::NoLeader)
+                    .unwrap_or_else(|| reason.to_string())
             };
             std::future::ready(server.readiness().map_err(explain)).boxed()
         }

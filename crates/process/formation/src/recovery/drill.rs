@@ -38,7 +38,8 @@ impl Drill {
         }
         let configured = configured_stores(settings);
         if configured.is_empty() {
-            causes.push("it needs backup.stores, where an empty server finds the backup".to_owned());
+            causes
+                .push("it needs backup.stores, where an empty server finds the backup".to_owned());
         }
         for store in summary.stores() {
             if let Err(cause) = server_backup::open_store(settings, &store) {
@@ -50,13 +51,17 @@ impl Drill {
         let keys = spawn_blocking(move || configured_keys(&own)).await;
         match keys.unwrap_or_else(|error| Err(error.to_string())) {
             Ok(keys) if opens(keys.as_ref(), &summary.backup.recipients) => {}
-            Ok(Some(_)) => causes.push("the key in recovery.identity_file doesn't open the backup".to_owned()),
-            Ok(None) => causes.push("the backup is encrypted, and recovery.identity_file is not set".to_owned()),
+            Ok(Some(_)) => {
+                causes.push("the key in recovery.identity_file doesn't open the backup".to_owned())
+            }
+            Ok(None) => causes
+                .push("the backup is encrypted, and recovery.identity_file is not set".to_owned()),
             Err(cause) => causes.push(cause),
         }
 
         if let Some(store) = self.test_arbiter(surroundings, &configured).await {
-            causes.push(format!("{store} has no conditional create; put a store that has one first"));
+            causes
+                .push(format!("{store} has no conditional create; put a store that has one first"));
         }
         let problem = |cause| format!("a recovery without a person would fail: {cause}");
         causes.into_iter().map(problem).collect()

@@ -5,8 +5,7 @@ use std::time::Duration;
 
 use bodies::recovery::{RecoveryPlan, RecoveryRequest, RecoveryServer};
 use bootstrap::{
-    Action, Attempt, Command, Coordinator, Participant, Question, Round, Stage,
-    Surroundings as _,
+    Action, Attempt, Command, Coordinator, Participant, Question, Round, Stage, Surroundings as _,
 };
 use locks::watch;
 use snapshots::seal::Identities;
@@ -126,7 +125,11 @@ impl Rounds {
         if self.participant.take_command() {
             let proposal = self.propose().await;
             let action = proposal.action.filter(|action| action.is_own)?;
-            return self.recover(&action, String::new()).await.inspect_err(|cause| log_failure(cause)).ok();
+            return self
+                .recover(&action, String::new())
+                .await
+                .inspect_err(|cause| log_failure(cause))
+                .ok();
         }
         let has_voters = survivor.settings.server.voters.is_some();
         let is_due = has_voters && self.led_at.elapsed() >= GRACE;
@@ -147,7 +150,11 @@ impl Rounds {
                 let _ = self.coordinator.surroundings().event_loop.spawn(fence).await;
             }
             Round::Act(attempt) => {
-                return self.restart_for(&attempt, String::new()).await.inspect_err(|cause| log_failure(cause)).ok();
+                return self
+                    .restart_for(&attempt, String::new())
+                    .await
+                    .inspect_err(|cause| log_failure(cause))
+                    .ok();
             }
         }
         None
@@ -251,7 +258,10 @@ impl Rounds {
             self.coordinator.abandon(attempt).await;
             return Err(reason.to_string());
         }
-        tracing::warn!("{}, and restarts for that", plan::describe(&attempt.node, attempt.source.as_ref()));
+        tracing::warn!(
+            "{}, and restarts for that",
+            plan::describe(&attempt.node, attempt.source.as_ref())
+        );
         Ok(Restart { keys })
     }
 }

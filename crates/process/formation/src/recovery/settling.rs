@@ -113,7 +113,9 @@ async fn record(surroundings: &SurvivorSurroundings, promise: &Promise) {
             if let Ok(Ok(())) = surroundings.event_loop.spawn(write).await {
                 return;
             }
-        } else if server.trust().cluster().is_some_and(|cluster| cluster.recoveries.iter().any(|known| known.attempt == attempt.id)) {
+        } else if server.trust().cluster().is_some_and(|cluster| {
+            cluster.recoveries.iter().any(|known| known.attempt == attempt.id)
+        }) {
             return;
         }
         sleep(TICK).await;

@@ -8,7 +8,9 @@ use authority::join_token;
 use backup::Fingerprint;
 use backup::history::Latest;
 use backup::stores::Store;
-use bootstrap::{Generation, Log, Machine, Policy, Promise, Question, Report, Surroundings, Survey};
+use bootstrap::{
+    Generation, Log, Machine, Policy, Promise, Question, Report, Surroundings, Survey,
+};
 use bytes::Bytes;
 use config::Settings;
 use consensus::{Peer, Transport};
@@ -46,7 +48,9 @@ impl Summary {
     fn of(view: &View, tail: Vec<RecordId>) -> Self {
         Self {
             index: view.index(),
-            history: view.history().map(|history| (Timeline::clone(&history.timeline), history.last)),
+            history: view
+                .history()
+                .map(|history| (Timeline::clone(&history.timeline), history.last)),
             tail,
             trust: view.trust().clone(),
             backup: view.backup().map(|settings| (**settings).clone()).unwrap_or_default(),
@@ -83,7 +87,14 @@ pub(super) struct Survivor {
 impl Survivor {
     pub(super) fn new(settings: Arc<Settings>, server: Arc<Server>, promise: PromiseFile) -> Self {
         let blank = meeting::blank_report(&settings);
-        Self { settings, server, promise, blank, token_id: Mutex::default(), replayed: Mutex::default() }
+        Self {
+            settings,
+            server,
+            promise,
+            blank,
+            token_id: Mutex::default(),
+            replayed: Mutex::default(),
+        }
     }
 
     /// Returns the most that is known of the state at the end of the log.
@@ -111,7 +122,8 @@ impl Survivor {
         }
         let dir = self.settings.node.data_dir.clone().unwrap_or_default();
         let replay = move || {
-            let state = data_dir::inspect::read_state(&dir).map_err(|error| format!("{error:#}"))?;
+            let state =
+                data_dir::inspect::read_state(&dir).map_err(|error| format!("{error:#}"))?;
             Ok::<_, String>(Summary::of(&state.view, state.tail))
         };
         let summary = spawn_blocking(replay).await.map_err(|error| error.to_string())??;
@@ -127,7 +139,10 @@ impl Machine for Survivor {
         let mut report = Report {
             has_leader: status.leader.is_some(),
             is_member: true,
-            generation: self.server.generation().map(|tag| Generation { rank: tag.rank, id: tag.id.0 }),
+            generation: self
+                .server
+                .generation()
+                .map(|tag| Generation { rank: tag.rank, id: tag.id.0 }),
             ..self.blank.clone()
         };
         let is_own = |peer: &Peer| peer.id == consensus.id();
@@ -145,7 +160,8 @@ impl Machine for Survivor {
             voter_count: status.voters.len(),
             leader_ago: consensus.last_contact(),
             root_count: summary.trust.authority().map_or(0, |authority| authority.roots.all.len()),
-            accepts_token: tokens.any(|token| Some(token.id) == token_id && !token.is_expired(now_ms())),
+            accepts_token: tokens
+                .any(|token| Some(token.id) == token_id && !token.is_expired(now_ms())),
             stores: summary.stores(),
             comparison: None,
         });
@@ -190,10 +206,12 @@ impl SurvivorSurroundings {
 
     /// Asks the members of the log, and the servers in gossip, which may have moved or joined since.
     async fn ask_members(&self, question: &Question) -> Survey {
-        let mut addresses = BTreeSet::from_iter(self.members().into_iter().map(|peer| peer.address));
+        let mut addresses =
+            BTreeSet::from_iter(self.members().into_iter().map(|peer| peer.address));
         for server in self.lan.members_tagged(ROLE, SERVER).iter() {
             let address = MemberTags::parse(&server.tags).rpc_address(server.address.ip());
-            let is_other = server.status == Status::Alive && server.name != self.survivor.blank.node;
+            let is_other =
+                server.status == Status::Alive && server.name != self.survivor.blank.node;
             addresses.extend(address.filter(|_| is_other).map(|address| address.to_string()));
         }
         let message = Bytes::from(ServerCall::Recovery.encode(question));

@@ -1,10 +1,10 @@
 //! The HTTP API of a server that waits: `consul operator recover`, and for all else the reason.
 
-use bodies::recovery::{RecoveryPlan, RecoveryRequest};
 use bodies::agent::Readiness;
-use serde::Serialize;
+use bodies::recovery::{RecoveryPlan, RecoveryRequest};
 use http_server::{Method, Request, Response, Service, ServiceResponse, StatusCode};
 use locks::watch;
+use serde::Serialize;
 use tokio::sync::{mpsc, oneshot};
 
 /// The most bytes of a request's body.
@@ -17,14 +17,21 @@ pub(super) struct Order {
 }
 
 /// Returns the handler of all requests.
-pub(super) fn service(reason: watch::Receiver<String>, orders: mpsc::Sender<Order>) -> impl Service {
+pub(super) fn service(
+    reason: watch::Receiver<String>,
+    orders: mpsc::Sender<Order>,
+) -> impl Service {
     move |request: Request| {
         if request.method() == Method::PUT && request.path() == b"/v1/operator/recovery" {
             return ServiceResponse::deferred(recover(request, orders.clone()));
         }
         let text = format!("this server waits for a cluster: {}", *reason.borrow());
         if request.path() == b"/v1/agent/ready" {
-            return json(StatusCode::SERVICE_UNAVAILABLE, &Readiness { ready: false, reason: text }).into();
+            return json(
+                StatusCode::SERVICE_UNAVAILABLE,
+                &Readiness { ready: false, reason: text },
+            )
+            .into();
         }
         Response::text(StatusCode::SERVICE_UNAVAILABLE, text).into()
     }
@@ -34,7 +41,10 @@ async fn recover(request: Request, orders: mpsc::Sender<Order>) -> Response {
     let body = request.into_body().collect(BODY_MAX).await;
     // The decoder's error could quote a key.
     let Some(request) = body.ok().and_then(|body| serde_json::from_slice(&body).ok()) else {
-        return Response::text(StatusCode::BAD_REQUEST, "expected a request for a recovery in JSON");
+        return Response::text(
+            StatusCode::BAD_REQUEST,
+            "expected a request for a recovery in JSON",
+        );
     };
     let (reply, response) = oneshot::channel();
     if orders.try_send(Order { request, reply }).is_err() {

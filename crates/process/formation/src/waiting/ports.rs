@@ -93,7 +93,8 @@ impl Drop for Ports {
 fn bind_http(settings: &Settings) -> Result<Vec<Listener>> {
     let network = &settings.network;
     let sockets = &network.unix_sockets;
-    let options = UnixSocketOptions { user: sockets.user, group: sockets.group, mode: sockets.mode };
+    let options =
+        UnixSocketOptions { user: sockets.user, group: sockets.group, mode: sockets.mode };
     let mut addresses = Vec::new();
     let mut listeners = Vec::new();
     for listener in &network.http {
