@@ -119,7 +119,7 @@ async fn next_claim(settings: &Settings, is_patient: bool) -> Result<Option<Clai
         let Some((_, node)) = arbiter.claim.as_ref().filter(|_| is_patient) else {
             return Ok(look.next_claim(&arbiter.url));
         };
-        let reason = printable(&Reason::Claimed(node.clone()).to_string()).to_string();
+        let reason = printable(&Reason::Claimed(node.clone()).to_string());
         ensure!(began.elapsed() < CLAIM_PATIENCE, "the rebuild is refused: {reason}");
         if !std::mem::replace(&mut has_said, true) {
             print_notice(&format!("==> Waiting up to a minute to see whether {reason}"));

@@ -61,7 +61,7 @@ pub fn resume(settings: &Settings, fetch: FetchLatest<'_>) -> Result<bool> {
         }
         (Stage::Restarting, Some(Source::Store(store))) if !was_committed => {
             if let Err(error) = rebuild_in_place(settings, dir, store, fetch) {
-                let cause = label::shown(&error).to_string();
+                let cause = label::shown(&error);
                 print_notice(&format!(
                     "==> WARNING: the recovery has failed: {}",
                     printable(&cause)

@@ -141,7 +141,7 @@ impl Waiting<'_> {
         let Some(Order { request, reply }) = order else { return Ok(false) };
         let (response, attempt) = match self.begin_commanded(&request) {
             Ok((plan, attempt)) => (Ok(plan), attempt),
-            Err(error) => (Err(label::shown(&error).to_string()), None),
+            Err(error) => (Err(label::shown(&error)), None),
         };
         // The attempt goes on if the person has left.
         let _ = reply.send(response);
@@ -151,7 +151,7 @@ impl Waiting<'_> {
 
     /// Tells the log, the service manager and HTTP why this server waits.
     fn show(&mut self, reason: String) {
-        let reason = printable(&reason).to_string();
+        let reason = printable(&reason);
         let without_numbers = |text: &str| text.replace(|c: char| c.is_ascii_digit(), "");
         let before = self.status.send_replace(reason.clone());
         // A reason with an age differs in each round.
@@ -292,5 +292,5 @@ impl Waiting<'_> {
 }
 
 fn first_line(error: &anyhow::Error) -> String {
-    label::shown(error).to_string().lines().next().unwrap_or_default().to_owned()
+    label::shown(error).lines().next().unwrap_or_default().to_owned()
 }

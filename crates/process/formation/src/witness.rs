@@ -95,7 +95,7 @@ async fn read_identity(settings: &Settings) -> Option<Identity> {
 async fn watch_leader(lan: &Gossip, cluster: &Cluster, sighting: &Mutex<Sighting>) {
     loop {
         if let Ok(Ok(peers)) = timeout(LEADER_TIMEOUT, cluster.peers()).await
-            && let Ok(leader) = peers.leader.to_string().parse::<SocketAddr>()
+            && let Ok(leader) = peers.leader.parse::<SocketAddr>()
         {
             let generation = generation_at(lan, leader);
             let mut sighting = sighting.lock();

@@ -12,6 +12,7 @@ use crate::flags::flags;
 
 flags! {
     /// Flags that choose what a cluster is rebuilt from.
+    #[derive(Default)]
     pub(crate) struct RebuildFlags {
         /// Identity file to decrypt the backup with.
         identity: Vec<String> as "file",

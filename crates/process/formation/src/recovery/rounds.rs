@@ -175,7 +175,7 @@ impl Rounds {
 
     /// Tells the log and the status what has changed.
     fn report(&self, problems: Vec<String>) {
-        let problems = Vec::from_iter(problems.iter().map(|text| printable(text).to_string()));
+        let problems = Vec::from_iter(problems.iter().map(|text| printable(text)));
         // A reason with an age differs in each round.
         let without_numbers = |text: &str| text.replace(|c: char| c.is_ascii_digit(), "");
         let known = self.problems.borrow().clone();

@@ -136,7 +136,7 @@ async fn note_voters(
             && status.voters.len() > 1
             && participant.advance(&promise.attempt, Some(established.clone())).await.is_ok()
         {
-            return std::future::pending().await;
+            std::future::pending::<()>().await;
         }
     }
 }
