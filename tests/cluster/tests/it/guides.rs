@@ -12,6 +12,10 @@ const TOOLS: [&str; 7] = ["curl", "dig", "jq", "perl", "ip", "nsenter", "chroot"
 const PROBE: &str =
     "ip link add switch type bridge; ip link add name a master switch type veth peer name b";
 
+/// The bucket of the manual, and the shared directory that stands in for it. `cargo xtask drill` uses a real bucket.
+const BUCKET: &str = "s3://backups/prod";
+const SHARE: &str = "/mnt/backups";
+
 fn repository() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")
 }
@@ -42,7 +46,9 @@ fn with_machines(tools: &[&str], test: impl FnOnce()) {
 
 fn check_page(path: &str, tools: &[&str]) {
     with_machines(tools, || {
-        let read = |path: &str| fs::read_to_string(repository().join(path)).expect(path);
+        let read = |path: &str| {
+            fs::read_to_string(repository().join(path)).expect(path).replace(BUCKET, SHARE)
+        };
         let (has_passed, report) = run(path, &read);
         println!("{report}");
         assert!(has_passed, "the commands of {path} don't work");
@@ -79,6 +85,9 @@ pages! {
     dns: "reference/dns.md",
 
     production: "guides/production.md",
+    automation: "guides/automation.md",
+    kubernetes: "guides/kubernetes.md",
+    regions: "guides/regions.md",
     machines: "guides/cluster.md",
     datacenters: "guides/datacenters.md",
     monitoring: "guides/monitoring.md" with ["prometheus"],

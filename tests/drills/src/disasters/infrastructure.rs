@@ -17,6 +17,9 @@ pub(super) const S3: &str = "10.99.0.1:9000";
 /// The store of the manual.
 pub(super) const STORE: &str = "s3://bucket/prod";
 
+/// The name that resolves to all servers of the first datacenter.
+const SERVERS: &str = "consul.example.internal";
+
 /// The access keys of the S3 servers, each of which is also its secret.
 pub(super) const KEYS: [&str; 2] = ["drill", "renewed"];
 
@@ -104,7 +107,11 @@ impl Infrastructure {
         let hosts = std::fs::read_to_string(&path)?;
         let others =
             String::from_iter(hosts.split_inclusive('\n').filter(|it| !it.ends_with(&ending)));
-        Ok(std::fs::write(path, format!("{others}{address}{ending}"))?)
+        let mut own = format!("{address}{ending}");
+        if matches!(name, "s1" | "s2" | "s3") {
+            own += &format!("{address} {SERVERS} #{ending}");
+        }
+        Ok(std::fs::write(path, others + &own)?)
     }
 }
 

@@ -14,29 +14,35 @@ use crate::writer::PREFIX;
 /// The manual's names of the servers that join the first.
 const OTHER_SERVERS: [&str; 2] = ["s2", "s3"];
 
+/// The files of `setup secrets` that a rebuild needs.
+const SECRETS: [&str; 3] = ["admin.env", "recovery.key", "server.token"];
+
 pub(super) struct Servers<'a> {
     infrastructure: &'a Infrastructure,
     /// The number of disasters before them.
     disasters: usize,
-    /// In the order in which the manual has named them, so `s1` is the first.
+    /// `s1`, and then the others in the order in which the manual has named them.
     cluster: Cluster,
     /// The management token, which outlasts all disasters.
     token: String,
-    /// The key of the backup, which is kept away from the machines.
-    recovery_key: Vec<u8>,
+    /// The contents of [`SECRETS`], which are kept away from the machines.
+    secrets: Vec<Vec<u8>>,
 }
 
 impl<'a> Servers<'a> {
     /// Follows "Run in production". Also returns the machine of the client agent.
     pub(super) fn set_up(infrastructure: &'a Infrastructure) -> Result<(Self, Agent)> {
         let cluster = Cluster::of(infrastructure.path(), vec![infrastructure.machine("s1", 0)?]);
-        let (token, recovery_key) = Default::default();
-        let mut servers = Self { infrastructure, disasters: 0, cluster, token, recovery_key };
+        let (token, secrets) = Default::default();
+        let mut servers = Self { infrastructure, disasters: 0, cluster, token, secrets };
         // Their names must resolve from the start.
         OTHER_SERVERS.iter().try_for_each(|name| infrastructure.machine(name, 0).map(drop))?;
         steps::production().try_for_each(|step| servers.follow(step))?;
         servers.token = servers.run(r#"printf %s "$CONSUL_HTTP_TOKEN""#)?;
-        servers.recovery_key = std::fs::read(servers.first().directory().join("recovery.key"))?;
+        for name in SECRETS {
+            let secret = std::fs::read(servers.first().directory().join(name))?;
+            servers.secrets.push(secret);
+        }
         servers.wait_until_complete()?;
         let web = servers.cluster.agents.pop_if(|machine| machine.spec.name == "web1");
         Ok((servers, web.context("the manual's last machine is not web1")?))
@@ -58,18 +64,25 @@ impl<'a> Servers<'a> {
         self.wait_until_complete()
     }
 
-    /// Brings the key to a new machine, rebuilds the first server there from a store, and waits until that serves.
+    /// Brings the secrets to a new machine, rebuilds the first server there from a store, and waits until that serves.
     pub(super) fn rebuild_first(&self, disasters: usize, store: &str) -> Result<Self> {
         let first = self.infrastructure.machine("s1", disasters)?;
-        std::fs::write(first.directory().join("recovery.key"), &self.recovery_key)?;
-        let (token, recovery_key) = (self.token.clone(), self.recovery_key.clone());
+        for (name, secret) in SECRETS.iter().zip(&self.secrets) {
+            std::fs::write(first.directory().join(name), secret)?;
+        }
+        let (token, secrets) = (self.token.clone(), self.secrets.clone());
         let cluster = Cluster::of(self.infrastructure.path(), vec![first]);
         let mut servers =
-            Self { infrastructure: self.infrastructure, disasters, cluster, token, recovery_key };
+            Self { infrastructure: self.infrastructure, disasters, cluster, token, secrets };
         for step in steps::first_server() {
-            // The drill takes no time to prepare machines, so the last heartbeat is still recent.
-            let code = &step.code.replace("/mnt/backups", &format!("-assume-lost '{store}'"));
-            servers.follow(Step { code, ..step })?;
+            if step.code.contains(" setup restore ") {
+                // The drill takes no time to prepare machines, so the last heartbeat is still recent.
+                let code = &step.code.replace(terminal::BUCKET, &format!("-assume-lost '{store}'"));
+                servers.follow(Step { code, ..step })?;
+            } else {
+                // The agent stays off, since the restore has no service to stop.
+                servers.run(step.code)?;
+            }
         }
         wait_until_writable(servers.first(), &self.token)?;
         Ok(servers)
@@ -97,8 +110,12 @@ impl<'a> Servers<'a> {
             self.cluster.servers += usize::from(OTHER_SERVERS.contains(&name));
             self.cluster.agents.push(machine);
         }
-        let machine = self.cluster.agents.last_mut().context("a machine")?;
+        let machine = self.cluster.agents.iter_mut().find(|machine| machine.spec.name == name);
+        let machine = machine.context("a machine")?;
         terminal::boot(machine)?;
+        if !step.waits() {
+            return Ok(());
+        }
         retry(TIMEOUT, "a ready agent", || request(&machine.spec, "", "GET", "/v1/agent/ready"))
             .map(drop)
     }
@@ -191,17 +208,21 @@ impl<'a> Servers<'a> {
         Ok(())
     }
 
-    /// Boots the lost servers with their disks, except the first, whose address is taken. They must stop as fenced.
+    /// Boots the lost servers with their disks, except the first, whose address is taken. They must be fenced.
     pub(super) fn boot_until_fenced(mut self) -> Result<()> {
         let booted = &mut self.cluster.agents[1..];
         booted.iter_mut().try_for_each(terminal::boot)?;
-        for machine in booted {
+        for machine in booted.iter() {
             let which = format!("an old server of cluster {}", self.disasters);
-            machine.exit_within(TIMEOUT).with_context(|| format!("{which} is not fenced"))?;
-            let log = machine.process().log();
-            ensure!(log.contains("raft/*.superseded"), "{which} has stopped unfenced:\n{log}");
+            retry(TIMEOUT, &format!("{which} is fenced"), || {
+                let log = machine.process().log();
+                ensure!(log.contains("raft/*.superseded"), "its log is:\n{log}");
+                Ok(())
+            })?;
             println!("   {which} has returned, and was fenced");
         }
+        // They restart by themselves, and new servers have their names.
+        booted.iter_mut().for_each(Agent::kill);
         Ok(())
     }
 }

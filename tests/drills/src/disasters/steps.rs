@@ -6,9 +6,12 @@ const PRODUCTION: &str = include_str!("../../../../docs/guides/production.md");
 const RECOVER: &str = include_str!("../../../../docs/guides/recover.md");
 const DATACENTERS: &str = include_str!("../../../../docs/guides/datacenters.md");
 
-/// The headings at which the rebuild begins, goes on with the other servers, and has ended.
+/// The headings around the parts that the drill follows.
+const UNATTENDED: &str = "\n## Recover without a person\n";
 const REBUILD: &str = "\n## Rebuild after the loss of all servers\n";
-const OTHER_SERVERS: &str = "\n### 3. Add the other servers\n";
+const RECOVERY: &str = "\n### 2. Recover\n";
+const CHECK: &str = "\n### 3. Check the result\n";
+const RESTORE: &str = "\n### Choose the source yourself\n";
 const REHEARSAL: &str = "\n## Rehearse it\n";
 
 /// A command of the manual, all of which run on `s1`.
@@ -25,11 +28,16 @@ impl Step<'_> {
         let (before, _) = self.code.split_once("sudo consul setup ")?;
         Some(before.split_once("ssh ").map_or("s1", |(_, host)| host.trim()))
     }
+
+    /// Returns whether the cluster serves when it has ended.
+    pub(super) fn waits(&self) -> bool {
+        !self.code.contains(" -wait=0 ")
+    }
 }
 
 /// Returns the steps that make the cluster.
 pub(super) fn production() -> impl Iterator<Item = Step<'static>> {
-    parse(PRODUCTION)
+    parse(PRODUCTION.split_once(UNATTENDED).map_or(PRODUCTION, |(steps, _)| steps))
 }
 
 /// Returns the steps that add the datacenter `dc2`.
@@ -38,13 +46,21 @@ pub(super) fn second_datacenter() -> impl Iterator<Item = Step<'static>> {
 }
 
 /// Returns the steps of the rebuild after which `s1` serves.
+///
+/// They end with `setup restore`, which unlike `operator recover` takes a store, and need not wait for its heartbeat.
 pub(super) fn first_server() -> impl Iterator<Item = Step<'static>> {
-    parse(section(REBUILD, OTHER_SERVERS))
+    let code = manual::example(section(RESTORE, REHEARSAL), "sh manual").trim();
+    let preparation = parse(section(REBUILD, RECOVERY)).filter(|step| !is_remote(step));
+    preparation.chain([Step { repeats: false, code }])
 }
 
 /// Returns the remaining steps of the rebuild.
 pub(super) fn other_servers() -> impl Iterator<Item = Step<'static>> {
-    parse(section(OTHER_SERVERS, REHEARSAL))
+    parse(section(REBUILD, RECOVERY)).filter(is_remote).chain(parse(section(CHECK, RESTORE)))
+}
+
+fn is_remote(step: &Step<'_>) -> bool {
+    step.target().is_some_and(|machine| machine != "s1")
 }
 
 fn section(from: &str, to: &str) -> &'static str {
@@ -79,7 +95,7 @@ mod tests {
     fn four_machines_take_eight_commands_and_their_rebuild_six_without_a_file() {
         let (first, again) =
             (Vec::from_iter(production()), Vec::from_iter(first_server().chain(other_servers())));
-        assert_eq!((&*set_up(&first), &*set_up(&again)), ("s1 s2 s3 web1", "s1 s2 s3"));
+        assert_eq!((&*set_up(&first), &*set_up(&again)), ("s2 s3 s1 web1", "s1 s1 s2 s3"));
         assert!(first.len() <= 8 && again.len() <= 6, "{first:?} {again:?}");
         assert_eq!(set_up(&Vec::from_iter(second_datacenter())), "dc2-s1");
     }

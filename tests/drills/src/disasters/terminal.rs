@@ -15,20 +15,19 @@ use super::infrastructure::{S3, STORE};
 /// The unit of the packages, whose command starts each agent.
 const UNIT: &str = include_str!("../../../../packaging/systemd/consul.service");
 
-/// What the manual says, and what the drill has in its place: a bucket, paths below the machine's home, and one user.
-const REPLACEMENTS: [(&str, &str); 4] = [
-    ("/mnt/backups", STORE),
-    ("/var/lib/consul", "./data"),
-    ("/etc/consul.d", "./config"),
-    ("sudo ", ""),
-];
+/// The store in the manual.
+pub(super) const BUCKET: &str = "s3://backups/prod";
+
+/// What the manual says, and what the drill has in its place: its bucket, paths below the machine's home, and one user.
+const REPLACEMENTS: [(&str, &str); 4] =
+    [(BUCKET, STORE), ("/var/lib/consul", "./data"), ("/etc/consul.d", "./config"), ("sudo ", "")];
 
 /// Stand-ins: `ssh` leaves its command for the other machine, and `setup` starts no service. The homes of one cluster's machines
 /// are in one directory.
 const FUNCTIONS: &str = r#"
 ssh() { cat > ../ssh-input; echo "${*:2}" > ../ssh-command; }
 consul() {
-  [ "$1" != setup ] || set -- setup "$2" -config-dir=config -data-dir=data -no-start "${@:3}"
+  [ "$1" != setup ] || [ "$2" = secrets ] || set -- setup "$2" -config-dir=config -data-dir=data -no-start "${@:3}"
   command consul "$@"
 }"#;
 
@@ -58,6 +57,8 @@ fn shell(machine: &Agent, code: &str) -> Result<Command> {
     let prepare = format!("hostname {name}; mount --bind ../../hosts /etc/hosts; {FUNCTIONS}");
     shell.arg(format!("{prepare}\n{code}")).current_dir(machine.directory()).env_clear();
     shell.env("HOME", machine.directory());
+    // The servers' name has several lines in /etc/hosts; see host.conf(5).
+    shell.env("RESOLV_MULTI", "on");
     shell.env("PATH", format!("{}:{}", bin.display(), std::env::var("PATH")?));
     shell.envs(variables(machine.directory()));
     Ok(shell)

@@ -33,6 +33,12 @@ declare_machines() {
   done
 }
 
+# name_servers NAME...: lets the servers' name of the manual resolve to these machines.
+name_servers() {
+  local name
+  for name; do echo "${addresses[$name]} consul.example.internal"; done >> "$WORK/shared/hosts"
+}
+
 # install_disk NAME: makes the files of a machine on which the package has just been installed.
 install_disk() (
   mkdir -p "$WORK/disks/$1" "$WORK/logs/$1"
@@ -46,6 +52,7 @@ install_disk() (
     echo "$user:x:0:" >> etc/group
   done
   echo 'hosts: files dns' > etc/nsswitch.conf
+  echo 'multi on' > etc/host.conf
   echo 'nameserver 127.0.0.1' > etc/resolv.conf
   ln -s /run/shared/hosts etc/hosts
 )
@@ -136,3 +143,6 @@ lose() {
 # unplug MACHINE..., plug MACHINE...: cuts them off from the network, and connects them again.
 unplug() { printf 'link set to-%s nomaster\n' "$@" | ip -batch -; }
 plug() { printf 'link set to-%s master switch\n' "$@" | ip -batch -; }
+
+# age_heartbeats: lets the last heartbeat of lost servers look overdue, as it is when a person arrives.
+age_heartbeats() { touch -d '1 minute ago' "$WORK"/mnt/backups/heartbeats/*; }

@@ -104,7 +104,6 @@ await_output() {
 await_cluster() {
   announce 'the set-up' 'wait for the cluster'
   local name
-  on s1 'umask 022; cd; eventually test -e /var/lib/consul/admin.env; . /var/lib/consul/admin.env'
   on s1 'eventually voters 3; eventually consul snapshot status' > /dev/null
   for name in s1 s2 s3 "$@"; do
     on "$name" 'umask 022; cd; eventually has_joined'
@@ -115,6 +114,7 @@ await_cluster() {
 trap 'crash "${!processes[@]}"' EXIT
 start_network
 declare_machines s1 s2 s3 web1 web2 edge
+name_servers s1 s2 s3
 # shellcheck disable=SC1090
 . "$1"
 printf '%3d s  passed\n' "$SECONDS"
