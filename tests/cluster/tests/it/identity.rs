@@ -56,6 +56,7 @@ scripts!(lasting);
 scripts!(copies);
 scripts!(listeners);
 scripts!(setup_lasting);
+scripts!(unattended, survivors);
 
 /// Relays `RELAY_PORT` to the server port, but hangs up on our protocol for certificates, as HashiCorp's servers do.
 fn relay_like_hashicorp() -> String {
