@@ -4,14 +4,13 @@
 //!
 //! 1. This server and those in reach promise themselves to it. Their responses are new facts.
 //! 2. It decides again, with the stores as they are now, and only with the servers that have promised.
-//! 3. It claims the arbiter, under the number that follows the last one that it has seen there.
+//! 3. It claims the arbiter, under the number that follows the last one that it has seen there before step 1.
 //! 4. Its caller prepares the cluster, and calls [`Coordinator::confirm`] before that can serve.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use backup::Fingerprint;
-use backup::attempts::Record;
 use backup::history::Latest;
 use backup::stores::Store;
 use futures::future::LocalBoxFuture;
@@ -20,10 +19,10 @@ use uuid::Uuid;
 
 use crate::decision::{Action, Decision, decide};
 use crate::facts::{
-    Attempt, Command, Comparison, Facts, Inspection, Policy, Report, StoreFacts, StoreState,
-    Witness,
+    Attempt, Command, Comparison, Facts, Inspection, LatestPoint, Policy, Report, StoreFacts,
+    StoreState, Witness,
 };
-use crate::lease::{LEASE, Lease, Renewal, within};
+use crate::lease::{Claim, EXPIRY, LEASE, Lease, Renewal, read_heartbeats, within};
 use crate::participant::{Participant, Promise, Question, Stage};
 use crate::reason::Reason;
 use crate::stores::{Look, StoreWatch};
@@ -114,6 +113,14 @@ struct Inspected {
     expires: Option<Instant>,
 }
 
+/// The stores in the settings of an inspected state. They stay known when one of them turns out to have a later state.
+#[derive(Debug)]
+struct Named {
+    stores: Vec<String>,
+    /// The point that names them.
+    by: LatestPoint,
+}
+
 /// Leads one server without a leader to a cluster.
 #[derive(Debug)]
 pub struct Coordinator<S> {
@@ -123,6 +130,7 @@ pub struct Coordinator<S> {
     /// The last look, with its time and the stores in which it has expected a backup.
     look: Option<(Look, Instant, Vec<String>)>,
     inspected: Option<Inspected>,
+    named: Option<Named>,
     inspection_pause: Duration,
     lease: Option<Lease>,
 }
@@ -136,6 +144,7 @@ impl<S: Surroundings> Coordinator<S> {
             stores: StoreWatch::default(),
             look: None,
             inspected: None,
+            named: None,
             inspection_pause: INSPECTION_PAUSE_MIN,
             lease: None,
         }
@@ -154,9 +163,14 @@ impl<S: Surroundings> Coordinator<S> {
 
     /// Gathers the facts, and goes as far as it can without a person.
     pub async fn round(&mut self) -> Round {
-        let facts = self.gather(None).await;
+        let mut facts = self.gather(None).await;
+        let has_looked = self.look.is_some();
         if let Some(round) = self.keep_promise(&facts).await {
             return round;
+        }
+        // The end of a promise has changed the arbiter, and an attempt needs a look at that.
+        if has_looked && self.look.is_none() {
+            facts = self.gather(None).await;
         }
         let decision = decide(&facts);
         let obstacle = match &decision {
@@ -186,6 +200,9 @@ impl<S: Surroundings> Coordinator<S> {
     pub fn inspected(&mut self, result: Result<Inspection, String>) {
         let latest = self.look.as_ref().and_then(|(look, ..)| look.latest.as_ref());
         let index = latest.map_or(0, |(point, _)| point.index);
+        if let (Some((point, _)), Ok(inspection)) = (latest, &result) {
+            self.named = Some(Named { stores: inspection.stores.clone(), by: point.clone() });
+        }
         let mut expires = None;
         if !result.as_ref().is_ok_and(|inspection| inspection.accepts_token) {
             expires = Some(Instant::now() + self.inspection_pause);
@@ -235,7 +252,7 @@ impl<S: Surroundings> Coordinator<S> {
         if let Some(lease) = &self.lease
             && lease.renew().await.map_err(given_up)? != Renewal::Held
         {
-            return Err(given_up("another server has taken over"));
+            return Err(given_up("another server has taken over, or the cluster has returned"));
         }
         let next = self.participant.promise().map(|promise| Promise { stage, ..promise });
         let next = next.ok_or_else(|| given_up("its promise has ended"))?;
@@ -280,6 +297,8 @@ impl<S: Surroundings> Coordinator<S> {
             Some(inspected.index) != index
                 || inspected.expires.is_some_and(|at| at <= Instant::now())
         });
+        // The cluster has gone on, and may have other stores by now.
+        self.named.take_if(|named| look.has_moved_from(&named.by));
         facts.inspection = self.inspected.as_ref().map(|inspected| inspected.result.clone());
         facts.own = self.participant.report();
         facts.latest = look.latest.map(|(point, _)| point);
@@ -295,8 +314,8 @@ impl<S: Surroundings> Coordinator<S> {
     async fn look_at_stores(&mut self, facts: &Facts) -> Look {
         let mut expected =
             Vec::from_iter(facts.survivors().flat_map(|(_, log)| log.stores.clone()));
-        if let Some(Inspected { result: Ok(inspection), .. }) = &self.inspected {
-            expected.extend(inspection.stores.iter().cloned());
+        if let Some(named) = &self.named {
+            expected.extend(named.stores.iter().cloned());
         }
         expected.sort();
         expected.dedup();
@@ -346,7 +365,13 @@ impl<S: Surroundings> Coordinator<S> {
             Stage::Started | Stage::Established => return None,
         }
 
+        // Without an arbiter, only its promises keep a founded cluster single. So they last until their servers have joined it.
+        let binds_until_joined =
+            attempt.arbiter.is_none() && !attempt.is_commanded && !facts.own.is_member;
         let has_ended = if let Some(led) = facts.servers().find(|server| server.has_leader) {
+            if binds_until_joined {
+                return Some(Round::Join);
+            }
             let is_replaced = match (led.generation, facts.own.generation) {
                 (Some(theirs), Some(own)) => theirs.id != own.id && theirs.rank > own.rank,
                 (Some(_), None) => led.node == attempt.node,
@@ -361,10 +386,12 @@ impl<S: Surroundings> Coordinator<S> {
             let survey = self.surroundings.ask(Question::Report).await;
             let reports =
                 Vec::from_iter(survey.reports.iter().filter(|peer| peer.id == executor.id));
-            !reports.is_empty()
-                && reports
-                    .iter()
-                    .all(|peer| !peer.has_leader && peer.promise.as_ref() != Some(&attempt))
+            let goes_on = |peer: &&Report| {
+                peer.has_leader
+                    || peer.promise.as_ref() == Some(&attempt)
+                    || (binds_until_joined && peer.is_member)
+            };
+            !reports.is_empty() && !reports.iter().any(goes_on)
         } else {
             self.expire(&attempt, facts).await
         };
@@ -398,8 +425,7 @@ impl<S: Surroundings> Coordinator<S> {
             return false;
         };
         // That server may only be paused. This record makes its next one fail.
-        let record = Record::Release { attempt: Uuid::nil() };
-        let appended = within(store.append_attempt(next.number, &record)).await;
+        let appended = within(store.append_attempt(next.number, &EXPIRY)).await;
         self.look = None;
         appended == Ok(true)
     }
@@ -413,6 +439,10 @@ impl<S: Surroundings> Coordinator<S> {
         let arbiter = self.look.as_ref().and_then(|(look, ..)| look.arbiter());
         let Some((url, store)) = arbiter.and_then(|url| Some((url, self.stores.store(url)?)))
         else {
+            if command.is_none() && action.source.is_some() {
+                let first = self.surroundings.stores().into_iter().next();
+                return Err(first.map_or(Reason::NoHeartbeat, Reason::NoSuccessor));
+            }
             return Ok(None);
         };
         if command.is_some() {
@@ -439,6 +469,12 @@ impl<S: Surroundings> Coordinator<S> {
         action: &Action,
         command: Option<Command>,
     ) -> Result<(), Reason> {
+        // A promise that expires while this server is paused takes the number, so the claim fails.
+        let mut claim = self.next_claim(attempt)?;
+        if let Some((store, claim)) = claim.as_mut().filter(|_| command.is_none()) {
+            claim.heartbeats = Some(read_heartbeats(store).await.map_err(given_up)?);
+        }
+
         let mut survey = self.surroundings.ask(Question::Promise(attempt.clone())).await;
         for peer in &mut survey.reports {
             if peer.promise.as_ref() == Some(attempt) || peer.has_leader {
@@ -460,12 +496,13 @@ impl<S: Surroundings> Coordinator<S> {
             }
         }
 
-        let Some(url) = &attempt.arbiter else { return Ok(()) };
-        let claim = self.look.as_ref().and_then(|(look, ..)| look.next_claim(url));
-        let Some((store, claim)) = self.stores.store(url).zip(claim) else {
-            return Err(given_up(format!("{url} can't be read")));
-        };
-        let lease = Lease::new(store, attempt.id, attempt.node.clone(), claim.number);
+        // A person overrules the claims of others.
+        if command.is_some() {
+            claim = self.next_claim(attempt)?;
+        }
+        let Some((store, claim)) = claim else { return Ok(()) };
+        let url = claim.store.clone();
+        let lease = Lease::of(store, attempt, &claim, false);
         let promise = Promise { attempt: attempt.clone(), stage: Stage::Begun, claim: Some(claim) };
         self.participant.advance(attempt, Some(promise)).await.map_err(given_up)?;
         if !lease.claim().await.map_err(given_up)? {
@@ -473,6 +510,16 @@ impl<S: Surroundings> Coordinator<S> {
         }
         self.lease = Some(lease);
         Ok(())
+    }
+
+    /// Returns the arbiter of an attempt, and the claim that follows its records at the last look.
+    fn next_claim(&self, attempt: &Attempt) -> Result<Option<(Arc<Store>, Claim)>, Reason> {
+        let Some(url) = &attempt.arbiter else { return Ok(None) };
+        let claim = self.look.as_ref().and_then(|(look, ..)| look.next_claim(url));
+        match self.stores.store(url).zip(claim) {
+            Some(found) => Ok(Some(found)),
+            None => Err(given_up(format!("{url} can't be read"))),
+        }
     }
 }
 

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use backup::Pulse;
 
-use crate::facts::{Command, Facts, Log, Report, Source, StoreState};
+use crate::facts::{Command, Comparison, Facts, Log, Report, Source, StoreState};
 use crate::reason::Reason;
 
 /// For how long an agent's last contact with a leader counts as having one. It exceeds the interval of its checks.
@@ -76,8 +76,11 @@ pub fn warnings(facts: &Facts) -> Vec<Reason> {
 }
 
 fn unattended(facts: &Facts) -> Result<Decision, Reason> {
-    if let Some(reason) = conflict(facts).or_else(|| later_knowledge(facts)) {
+    if let Some(reason) = conflict(facts) {
         return Err(reason);
+    }
+    if let Some(reason) = later_knowledge(facts) {
+        return uninspected_store(facts).map(Decision::Inspect).ok_or(reason);
     }
     let has_source = facts.backups().next().is_some() || facts.survivors().next().is_some();
     if !has_source {
@@ -251,6 +254,15 @@ fn later_knowledge(facts: &Facts) -> Option<Reason> {
     None
 }
 
+/// Returns the store whose settings this server has yet to read. They may name a further one, which is not behind.
+fn uninspected_store(facts: &Facts) -> Option<String> {
+    let reader = first_by_name(ready_servers(facts).filter(|server| !server.is_member))?;
+    let is_due = reader.id == facts.own.id
+        && facts.policy.recovery_after.is_some()
+        && facts.inspection.is_none();
+    facts.latest.as_ref().filter(|_| is_due).map(|latest| latest.store.clone())
+}
+
 /// Returns the setting `voters`, on which all servers must agree.
 fn agreed_voters(facts: &Facts) -> Result<usize, Reason> {
     let own = facts.own.voters.ok_or(Reason::NoVoters)?;
@@ -320,14 +332,17 @@ fn choose_source<'a>(facts: &'a Facts, reader: &'a Report) -> Result<(&'a Report
         (None, None) => Err(Reason::NoSource),
         (None, Some(latest)) => Ok((reader, Source::Store(latest.store.clone()))),
         (Some((survivor, _)), None) => Ok((survivor, Source::Survivor)),
-        (Some((survivor, log)), Some(latest)) => {
-            match log.comparison.filter(|compared| compared.index == latest.index) {
-                Some(compared) if compared.has_all => Ok((survivor, Source::Survivor)),
-                // The stores have only committed writes, so what else that log has was never acknowledged.
-                Some(_) => Ok((reader, Source::Store(latest.store.clone()))),
-                None => Err(Reason::Uncompared(survivor.node.clone())),
+        (Some((survivor, log)), Some(latest)) => match log.comparison {
+            Some(Comparison { index, has_all: true }) if index == latest.index => {
+                Ok((survivor, Source::Survivor))
             }
-        }
+            // The stores have only committed writes, so what else that log has was never acknowledged.
+            // A survivor that is behind may not know the store with the latest point.
+            Some(Comparison { index, has_all: false }) if index <= latest.index => {
+                Ok((reader, Source::Store(latest.store.clone())))
+            }
+            Some(_) | None => Err(Reason::Uncompared(survivor.node.clone())),
+        },
     }
 }
 

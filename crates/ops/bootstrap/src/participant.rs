@@ -207,7 +207,8 @@ impl Participant {
     /// Promises this server to an attempt, unless it has a leader or another promise. Returns whether it has.
     pub(crate) async fn give_promise(&self, attempt: Attempt, stage: Stage) -> io::Result<bool> {
         let _turn = self.promising.lock().await;
-        if self.machine.describe().has_leader {
+        let own = self.machine.describe();
+        if own.has_leader {
             return Ok(false);
         }
         if let Some(given) = self.promise() {
@@ -215,7 +216,9 @@ impl Participant {
                 return Ok(true);
             }
             // A person decides anew. And a cluster that has served may be lost like any other.
-            let has_served = !given.stage.suspends_raft();
+            // That of an empty server is only about to serve, unless this server itself begins anew.
+            let has_served =
+                !given.stage.suspends_raft() && (own.is_member || stage == Stage::Begun);
             if !has_served && (!attempt.is_commanded || given.stage == Stage::Restarting) {
                 return Ok(false);
             }

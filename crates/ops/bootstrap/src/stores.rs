@@ -44,7 +44,17 @@ impl Look {
     /// Returns the claim that follows the last record of a store, if that was read.
     pub fn next_claim(&self, store: &str) -> Option<Claim> {
         let last = self.last_numbers.get(store)?;
-        Some(Claim { store: store.to_owned(), number: last.saturating_add(1) })
+        Some(Claim { store: store.to_owned(), number: last.saturating_add(1), heartbeats: None })
+    }
+
+    /// Returns whether the store of a point is known to end elsewhere.
+    pub(crate) fn has_moved_from(&self, point: &LatestPoint) -> bool {
+        let store = self.stores.iter().find(|store| store.url == point.store);
+        match store.map(|store| &store.state) {
+            Some(StoreState::Backup(backup)) => backup.index != point.index,
+            Some(StoreState::Removed(_)) | None => true,
+            Some(StoreState::Unreadable(_) | StoreState::Empty) => false,
+        }
     }
 
     /// Returns the time since any of them has shown a sign of life.

@@ -1,9 +1,7 @@
 use uuid::Uuid;
 
 use super::*;
-use crate::facts::{
-    Backup, Comparison, Generation, Inspection, LatestPoint, Policy, StoreFacts, Witness,
-};
+use crate::facts::{Backup, Generation, Inspection, LatestPoint, Policy, StoreFacts, Witness};
 
 const AFTER: Duration = Duration::from_secs(120);
 const GENERATION: Generation = Generation { rank: 50, id: 7 };
@@ -183,6 +181,15 @@ fn replacements_recover_a_quiet_cluster_from_its_backup() {
                 facts.inspection = Some(Ok(Inspection { root_count: 2, ..Inspection::default() }));
             }),
             ("LaterAuthority", |facts| testify(facts, |it| it.root_count = 3)),
+            // The backup's settings may name a store that has it.
+            ("inspect store", |facts| {
+                testify(facts, |it| it.generation = Some(Generation { rank: 51, id: 8 }));
+                facts.inspection = None;
+            }),
+            ("LaterGeneration", |facts| {
+                testify(facts, |it| it.generation = Some(Generation { rank: 51, id: 8 }));
+                (facts.own, facts.inspection) = (empty("z"), None);
+            }),
             ("LaterGeneration", |facts| {
                 testify(facts, |it| it.generation = Some(Generation { rank: 51, id: 8 }));
             }),
@@ -211,6 +218,15 @@ fn a_lost_majority_is_recovered_from_the_most_complete_source() {
             }),
             ("Uncompared", |facts| log(&mut facts.own).comparison = None),
             ("Uncompared", |facts| facts.latest.as_mut().unwrap().index = 91),
+            // Only the backup's settings name the store with the latest point.
+            ("b from store", |facts| {
+                facts.own = survivor("s", 80, false);
+                facts.latest.as_mut().unwrap().index = 91;
+            }),
+            ("Uncompared", |facts| {
+                facts.own = survivor("s", 80, false);
+                facts.latest.as_mut().unwrap().index = 70;
+            }),
             ("TokenRevoked", |facts| log(&mut facts.own).accepts_token = false),
             ("NotQuiet", |facts| log(&mut facts.own).leader_ago = Some(seconds(100))),
             // A zone is away, and nothing is replaced.
