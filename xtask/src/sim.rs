@@ -31,7 +31,7 @@ impl Kind {
     /// Large clusters, in which delays are measured.
     const CROWD: Self = Self::new(&["--crowd", "200"], "crowds", 0, 120);
 
-    pub(crate) const ALL: [Self; 14] = [
+    pub(crate) const ALL: [Self; 15] = [
         Self::KEYS,
         Self::new(&["--agents"], "agents", 1, 120),
         Self::new(&["--locks"], "locks", 2, 120),
@@ -46,6 +46,7 @@ impl Kind {
         Self::new(&["--subscriptions"], "subscriptions", 3, 20),
         Self::new(&["--year"], "years", 1, 52),
         Self::new(&["--liveness"], "liveness", 3, 30),
+        Self::new(&["--unattended"], "unattended", 10, 500),
         Self::CROWD,
     ];
 

@@ -14,7 +14,8 @@
 //! [`run_overload`] for bulk writes beside sessions, [`run_operator`] for disasters,
 //! [`run_history`] for journals and continuous backup, [`run_subscriptions`] for the lists that agents keep,
 //! [`run_restores`] for restores and their undos, [`run_capacity`] for a flood,
-//! [`run_year`] for a year of two secure datacenters, and [`run_liveness`] for progress beside permanent faults.
+//! [`run_year`] for a year of two secure datacenters, [`run_liveness`] for progress beside permanent faults,
+//! and [`run_unattended`] for servers that found and recover their cluster by themselves.
 //! A new fault goes into `faults.rs`; a new property is a function in [`check`].
 //!
 //! HTTP parsing, TLS, threads and processes are left out on purpose; `crates/consul/tests`
@@ -53,6 +54,7 @@ mod restores;
 mod scenario;
 mod site;
 mod subscriptions;
+mod unattended;
 mod world;
 mod year;
 
@@ -69,4 +71,5 @@ pub use overload::{OverloadReport, run_overload};
 pub use restores::{RestoresReport, run_restores};
 pub use scenario::{Failure, Plan, Report, RunSummary, run};
 pub use subscriptions::{SubscriptionsReport, run_subscriptions};
+pub use unattended::{UnattendedReport, run_unattended};
 pub use year::{YearReport, run_year};

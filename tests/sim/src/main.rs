@@ -17,10 +17,10 @@ use rustix::time::{ClockId, clock_gettime};
 use simulation::{
     Failure, Plan, run, run_agents, run_backups, run_capacity, run_crowd, run_datacenters,
     run_history, run_liveness, run_locks, run_operator, run_overload, run_restores,
-    run_subscriptions, run_year,
+    run_subscriptions, run_unattended, run_year,
 };
 
-const USAGE: &str = "usage: simulation FROM TO [--agents | --locks | --backups | --datacenters | --overload | --operator | --history | --restores | --capacity | --subscriptions | --year | --liveness | --crowd AGENTS] [--seconds S] [--cpu-seconds C] [--threads N] [--trace] [--twice EVERY]";
+const USAGE: &str = "usage: simulation FROM TO [--agents | --locks | --backups | --datacenters | --overload | --operator | --history | --restores | --capacity | --subscriptions | --year | --liveness | --unattended | --crowd AGENTS] [--seconds S] [--cpu-seconds C] [--threads N] [--trace] [--twice EVERY]";
 
 /// The scenario to run. Each has independent seeds.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -51,6 +51,8 @@ enum Kind {
     Year,
     /// A majority makes progress beside permanent faults.
     Liveness,
+    /// Servers found and recover their cluster while machines are replaced.
+    Unattended,
     /// A large pool of this many agents, with few faults.
     Crowd(usize),
 }
@@ -98,6 +100,7 @@ fn parse_arguments() -> Option<Arguments> {
             "--year" => arguments.kind = Kind::Year,
             "--capacity" => arguments.kind = Kind::Capacity,
             "--liveness" => arguments.kind = Kind::Liveness,
+            "--unattended" => arguments.kind = Kind::Unattended,
             "--crowd" => arguments.kind = Kind::Crowd(args.next()?.parse().ok()?),
             "--trace" => arguments.trace = true,
             _ => return None,
@@ -190,7 +193,12 @@ fn print_summary(kind: Kind, total: &Total) {
             );
             print_cases(&total.cases);
         }
-        Kind::History | Kind::Restores | Kind::Capacity | Kind::Subscriptions | Kind::Year => {
+        Kind::History
+        | Kind::Restores
+        | Kind::Capacity
+        | Kind::Subscriptions
+        | Kind::Year
+        | Kind::Unattended => {
             print_cases(&total.cases);
         }
         Kind::Liveness => println!(
@@ -377,6 +385,11 @@ fn simulate(kind: Kind, plan: Plan) -> Result<RunResult, Box<Failure>> {
         Kind::Year => {
             let report = run_year(plan)?;
             let common = result(format!("{report:?}"), report.simulated, 0);
+            RunResult { cases: report.cases, ..common }
+        }
+        Kind::Unattended => {
+            let report = run_unattended(plan)?;
+            let common = result(format!("{report:?}"), report.simulated, report.hash);
             RunResult { cases: report.cases, ..common }
         }
         Kind::Crowd(size) => {

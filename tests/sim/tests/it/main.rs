@@ -22,6 +22,16 @@ fn no_seed_begins_after_the_cpu_time_is_used() {
 }
 
 #[test]
+fn replaced_servers_recover_their_cluster_and_each_seed_replays() {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_simulation"));
+    command.args(["0", "4", "--unattended", "--seconds", "500", "--twice", "1"]);
+    let output = command.output().unwrap();
+    let text = String::from_utf8_lossy(&output.stdout);
+    assert!(output.status.success() && text.contains("done seeds=4 failures=0"), "{text}");
+    assert!(text.contains(" × foundings") && text.contains(" × recoveries from "), "{text}");
+}
+
+#[test]
 fn restores_and_their_undos_meet_faults() {
     let mut command = Command::new(env!("CARGO_BIN_EXE_simulation"));
     let output = command.args(["0", "2", "--restores", "--seconds", "20"]).output().unwrap();
