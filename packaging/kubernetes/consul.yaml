@@ -1,4 +1,4 @@
-# Three servers with the same settings, in a cluster with its own authority, which back themselves up (docs/reference/packages.md).
+# Three servers with the same settings, in a cluster with its own authority, which back themselves up (docs/guides/kubernetes.md).
 # Name your copy of the image below. Make the secrets, keep a copy outside of Kubernetes, and name the store:
 #
 #   consul setup secrets -address=consul-servers.consul.svc

@@ -15,7 +15,7 @@ pub enum Reason {
     Stranger(String),
     #[error("the cluster is running, since {store} has a new heartbeat{}", from(.node.as_deref()))]
     HeartbeatMoves { store: String, node: Option<String> },
-    #[error("the cluster is running, since the agent {node} had a leader {} s ago", .ago.as_secs())]
+    #[error("the cluster may be running, since the agent {node} had a leader {} s ago", .ago.as_secs())]
     AgentHasLeader { node: String, ago: Duration },
     #[error("{store} can't be read: {cause}")]
     Unreadable { store: String, cause: String },

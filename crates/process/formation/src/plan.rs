@@ -104,7 +104,9 @@ impl Proposal {
             plan.stores.push(row);
         }
         if action.is_some() {
-            let seen = format!("{} {:?} {:?}", plan.decision, plan.servers, plan.stores);
+            // Empty servers come and go, and change nothing of what is recovered.
+            let survivors = Vec::from_iter(plan.servers.iter().filter(|server| server.index > 0));
+            let seen = format!("{} {survivors:?} {:?}", plan.decision, plan.stores);
             plan.id = HEXLOWER.encode(&authority::hash(seen.as_bytes())[..8]);
         }
         Self { facts, action, plan }

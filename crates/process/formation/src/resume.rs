@@ -15,7 +15,7 @@ use data_dir::layout::PEERS_FILE;
 use platform::file::{Readers, replace};
 use telemetry::logging::print_notice;
 use tokio::time::sleep;
-use wording::{label, printable};
+use wording::printable;
 
 use crate::applicant::block_on;
 use crate::promise_file::PromiseFile;
@@ -61,7 +61,7 @@ pub fn resume(settings: &Settings, fetch: FetchLatest<'_>) -> Result<bool> {
         }
         (Stage::Restarting, Some(Source::Store(store))) if !was_committed => {
             if let Err(error) = rebuild_in_place(settings, dir, store, fetch) {
-                let cause = label::shown(&error);
+                let cause = format!("{error:#}");
                 print_notice(&format!(
                     "==> WARNING: the recovery has failed: {}",
                     printable(&cause)
@@ -101,9 +101,9 @@ pub fn resume(settings: &Settings, fetch: FetchLatest<'_>) -> Result<bool> {
 /// Returns the lease of an attempt of this server; `None` if it has no arbiter.
 pub(crate) fn lease_of(settings: &Settings, promise: &Promise) -> Option<Result<Lease, String>> {
     let claim = promise.claim.as_ref()?;
-    let node = promise.attempt.node.clone();
+    let has_served = !promise.stage.suspends_raft();
     let store = server_backup::open_store(settings, &claim.store);
-    Some(store.map(|store| Lease::new(Arc::new(store), promise.attempt.id, node, claim.number)))
+    Some(store.map(|store| Lease::of(Arc::new(store), &promise.attempt, claim, has_served)))
 }
 
 fn raft_address(settings: &Settings) -> String {

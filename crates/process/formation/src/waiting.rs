@@ -26,7 +26,7 @@ use snapshots::seal::Identities;
 use telemetry::logging::print_notice;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep};
-use wording::{label, printable};
+use wording::printable;
 
 use self::empty::{EmptyMachine, EmptySurroundings};
 use self::endpoint::Order;
@@ -141,7 +141,7 @@ impl Waiting<'_> {
         let Some(Order { request, reply }) = order else { return Ok(false) };
         let (response, attempt) = match self.begin_commanded(&request) {
             Ok((plan, attempt)) => (Ok(plan), attempt),
-            Err(error) => (Err(label::shown(&error)), None),
+            Err(error) => (Err(format!("{error:#}")), None),
         };
         // The attempt goes on if the person has left.
         let _ = reply.send(response);
@@ -292,5 +292,5 @@ impl Waiting<'_> {
 }
 
 fn first_line(error: &anyhow::Error) -> String {
-    label::shown(error).lines().next().unwrap_or_default().to_owned()
+    format!("{error:#}").lines().next().unwrap_or_default().to_owned()
 }

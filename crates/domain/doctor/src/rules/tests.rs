@@ -280,6 +280,7 @@ fn in_zones(zones: &str, voters: usize, setting: Option<usize>) -> Agent {
     let server = |(peer, zone): (&Peer, char)| Server {
         peer: peer.clone(),
         expect: None,
+        recovery: None,
         voting: Some(Voting { voters: setting, zone: zone.to_string() }),
         membership: Ok(Membership {
             is_leader: peer.id == 1,

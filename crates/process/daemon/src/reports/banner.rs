@@ -73,7 +73,8 @@ pub(crate) fn print(settings: &Settings, node: &Node, tls: &Tls) {
 pub(crate) fn log_warnings(settings: &Settings, node: &Node) {
     let has_no_join_targets = settings.gossip.lan.retry_join.is_empty()
         && settings.gossip.lan.providers.is_empty()
-        && settings.gossip.discovery.is_none();
+        && settings.gossip.discovery.is_none()
+        && !settings.identity.is_enrolled;
     let never_bootstraps = !settings.server.bootstrap
         && !settings.node.dev
         && settings.server.bootstrap_expect.is_none();

@@ -35,23 +35,18 @@ pub(super) async fn run(
     promise: Promise,
 ) -> End {
     let attempt = promise.attempt.clone();
-    let is_replaced = || participant.promise().is_none_or(|now| now.attempt.id != attempt.id);
     let keeping = async {
         let settings = &surroundings.survivor.settings;
         let Some(Ok(lease)) = lease_of(settings, &promise) else { return End::Settled };
-        tokio::select! {
-            renewal = lease.keep() => {
-                let may_be_undone = participant.promise().is_some_and(|now| now.stage == Stage::Started);
-                if renewal == Renewal::Superseded && may_be_undone && !attempt.is_commanded && !is_replaced() {
-                    return End::Superseded;
-                }
-            }
-            () = first_heartbeat(surroundings, &lease) => {
-                // Otherwise the claim expires.
-                let _ = lease.release().await;
-            }
-        }
-        End::Settled
+        let renewal = tokio::select! {
+            renewal = lease.keep() => renewal,
+            () = first_heartbeat(surroundings, &lease) => lease.finish().await,
+        };
+        let may_be_undone = !attempt.is_commanded
+            && participant
+                .promise()
+                .is_some_and(|now| now.attempt == attempt && now.stage == Stage::Started);
+        if renewal == Renewal::Superseded && may_be_undone { End::Superseded } else { End::Settled }
     };
     let ending = async {
         let kept = async { if keeping.await == End::Superseded { Err(()) } else { Ok(()) } };

@@ -19,7 +19,7 @@ use gossip::{Gossip, Status};
 use identity::now_ms;
 use locks::Mutex;
 use model::Index;
-use model::history::{RecordId, Timeline};
+use model::history::{RecordId, Timeline, TimelineEnd};
 use model::member_tags::{MemberTags, ROLE, SERVER};
 use protocol::ServerCall;
 use server::{Server, TrustTable, View};
@@ -38,6 +38,8 @@ pub(super) struct Summary {
     index: Index,
     /// Its timeline and its last record, if it has history.
     history: Option<(Timeline, RecordId)>,
+    /// The ends of the timelines that it continues.
+    ends: Vec<TimelineEnd>,
     /// The last records, which may not be committed.
     tail: Vec<RecordId>,
     trust: TrustTable,
@@ -51,20 +53,26 @@ impl Summary {
             history: view
                 .history()
                 .map(|history| (Timeline::clone(&history.timeline), history.last)),
+            ends: view.timeline_ends().unwrap_or_default(),
             tail,
             trust: view.trust().clone(),
             backup: view.backup().map(|settings| (**settings).clone()).unwrap_or_default(),
         }
     }
 
-    fn has_all(&self, latest: &Latest, index: Index) -> bool {
-        match (latest, &self.history) {
-            (Latest::Timeline(head), Some((timeline, last))) => {
-                head.is_reached_by(timeline, *last, &self.tail)
-            }
-            (Latest::Timeline(_) | Latest::Snapshot { .. }, _) => index <= self.index,
-            (Latest::Nothing, _) => true,
+    /// Returns whether it has all writes of the stores. The error says that each side has some that the other lacks.
+    fn has_all(&self, latest: &Latest, index: Index) -> Result<bool, String> {
+        let (Latest::Timeline(head), Some((timeline, last))) = (latest, &self.history) else {
+            return Ok(index <= self.index);
+        };
+        let is_reached = head.is_reached_by(timeline, *last, &self.tail);
+        // A rebuild raises the index, so a higher one doesn't show that it has the writes of another timeline.
+        let continues =
+            |end: &TimelineEnd| end.timeline == head.timeline && end.index >= head.last.index;
+        if is_reached && head.timeline != timeline.id && !self.ends.iter().any(continues) {
+            return Err("its history doesn't continue that of the stores".to_owned());
         }
+        Ok(is_reached)
     }
 
     pub(super) fn stores(&self) -> Vec<String> {
@@ -263,11 +271,11 @@ impl Surroundings for SurvivorSurroundings {
         index: u64,
     ) -> LocalBoxFuture<'a, Result<bool, String>> {
         Box::pin(async move {
-            if self.survivor.summary().has_all(latest, index) {
+            if self.survivor.summary().has_all(latest, index) == Ok(true) {
                 return Ok(true);
             }
             self.survivor.replay().await?;
-            Ok(self.survivor.summary().has_all(latest, index))
+            self.survivor.summary().has_all(latest, index)
         })
     }
 
