@@ -7,12 +7,21 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use anyhow::{Context as _, Result};
-use bootstrap::Promise;
+use bootstrap::{Lease, Promise};
 use bytes::Bytes;
+use config::Settings;
 use consensus::{Peer, Transport, TransportError, TransportFuture};
 use data_dir::layout::PROMISE_FILE;
 use platform::file::{Readers, replace};
 use protocol::ServerCall;
+
+/// Returns the lease of an attempt of this server; `None` if it has no arbiter.
+pub(crate) fn lease_of(settings: &Settings, promise: &Promise) -> Option<Result<Lease, String>> {
+    let claim = promise.claim.as_ref()?;
+    let has_served = !promise.stage.suspends_raft();
+    let store = server_backup::open_store(settings, &claim.store);
+    Some(store.map(|store| Lease::of(Arc::new(store), &promise.attempt, claim, has_served)))
+}
 
 /// The promise of one data directory. Clones share the gate.
 #[derive(Debug, Clone)]

@@ -4,12 +4,11 @@
 //! server may also have crashed, and another may have taken over since.
 
 use std::path::Path;
-use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Result, anyhow};
 use authority::directory::Directory;
-use bootstrap::{Lease, Promise, Renewal, Source, Stage};
+use bootstrap::{Promise, Renewal, Source, Stage};
 use config::Settings;
 use data_dir::layout::PEERS_FILE;
 use platform::file::{Readers, replace};
@@ -18,7 +17,7 @@ use tokio::time::sleep;
 use wording::printable;
 
 use crate::applicant::block_on;
-use crate::promise_file::PromiseFile;
+use crate::promise_file::{PromiseFile, lease_of};
 use crate::rebuild::{FetchLatest, Latest, configured_keys};
 use crate::{restart, staging};
 
@@ -96,14 +95,6 @@ pub fn resume(settings: &Settings, fetch: FetchLatest<'_>) -> Result<bool> {
             Ok(was_committed)
         }
     }
-}
-
-/// Returns the lease of an attempt of this server; `None` if it has no arbiter.
-pub(crate) fn lease_of(settings: &Settings, promise: &Promise) -> Option<Result<Lease, String>> {
-    let claim = promise.claim.as_ref()?;
-    let has_served = !promise.stage.suspends_raft();
-    let store = server_backup::open_store(settings, &claim.store);
-    Some(store.map(|store| Lease::of(Arc::new(store), &promise.attempt, claim, has_served)))
 }
 
 fn raft_address(settings: &Settings) -> String {

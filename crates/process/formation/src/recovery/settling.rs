@@ -11,7 +11,7 @@ use model::trust::RecoveryRecord;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::survivor::SurvivorSurroundings;
-use crate::resume::lease_of;
+use crate::promise_file::lease_of;
 
 /// The pause between two looks at the server, and that between two looks at the store.
 const TICK: Duration = Duration::from_millis(200);
