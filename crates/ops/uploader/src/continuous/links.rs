@@ -148,8 +148,9 @@ impl End {
 
     /// Returns whether the cluster's log has other records than the store, or may have.
     async fn forks(&self, source: Source<'_>) -> Result<bool, ReadError> {
-        // A restore also follows the ends that an operator has given up, and those aren't in its log.
-        if self.doubt == Doubt::Missed && !source.has_end(self.end).await? {
+        // A restore also follows the ends that an operator has given up, and those aren't in its log. A rebuilt cluster has
+        // none of the earlier ones there, and its own records under their indexes say nothing.
+        if self.doubt != Doubt::Uncompared && !source.has_end(self.end).await? {
             return Ok(false);
         }
         let Some((&last, earlier)) = self.marks.split_first() else { return Ok(false) };
