@@ -196,7 +196,7 @@ const COMMANDS: &[Command] = &[
     Command {
         name: "applications",
         operands: "[EVENT…] [--binary PATH]",
-        about: "take Patroni, HAProxy, a Spring application and a job under `consul lock` through changed settings, a failover, restores, restarts, an outage and a rebuild, and judge what their users see; requires Debian's patroni, python3-consul, postgresql and haproxy, and Java and Maven",
+        about: "take Patroni, HAProxy, a Spring application and a job under `consul lock` through changed settings, a failover, restores, restarts, an outage, a rebuild and a replacement of all servers, and judge what their users see; requires Debian's patroni, python3-consul, postgresql and haproxy, and Java and Maven",
         run: in_drills,
     },
 ];

@@ -34,6 +34,7 @@ mod recovery;
 pub(crate) mod relay;
 mod services;
 pub(crate) mod table;
+mod unattended;
 mod watchers;
 
 use std::net::Ipv4Addr;
@@ -81,6 +82,11 @@ const BENCHMARKS: &[Benchmark] = &[
         name: "recovery",
         about: "restart, rehearsal, rebuild and two joins, with 200,000 keys and 96,000 later changes",
         measure: recovery::run,
+    },
+    Benchmark {
+        name: "unattended",
+        about: "a founding, a lost voter, and the loss of all servers with 250 client agents and 200,000 keys",
+        measure: unattended::run,
     },
     Benchmark {
         name: "large-kv",

@@ -38,14 +38,16 @@ const JOBS: usize = 8;
 /// The clusters of `--ci`, each with its events in turn. Nothing in them has to be quick.
 const CI: [(Layout, &[Event]); 3] = [
     (
-        Layout { servers: 3, is_timed: false, detects_failures: false },
+        Layout { is_timed: false, detects_failures: false, ..PRODUCTION },
         &[events::RESTART, events::CRASH, events::ROLLING, events::REBOOT, events::SHUTDOWN],
     ),
-    (Layout { servers: 1, is_timed: false, detects_failures: true }, &[events::EVENTFUL_OUTAGE]),
-    (Layout { servers: 1, is_timed: false, detects_failures: true }, &[events::MACHINE_DEAD]),
+    (Layout { servers: 1, is_timed: false, ..PRODUCTION }, &[events::EVENTFUL_OUTAGE]),
+    (Layout { servers: 1, is_timed: false, ..PRODUCTION }, &[events::MACHINE_DEAD]),
 ];
 
-pub(crate) const PRODUCTION: Layout = Layout { servers: 3, is_timed: true, detects_failures: true };
+pub(crate) const PRODUCTION: Layout =
+    Layout { servers: 3, is_timed: true, detects_failures: true, is_unattended: false };
+pub(crate) const UNATTENDED: Layout = Layout { is_unattended: true, ..PRODUCTION };
 
 pub(crate) fn unnoticed(mut arguments: Arguments) -> Result<()> {
     let (is_ci, binary) = (arguments.switch("--ci"), arguments.path("--binary")?);

@@ -2,6 +2,7 @@
 
 mod backup;
 mod faults;
+mod unattended;
 
 use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -52,6 +53,8 @@ pub struct ClusterConfig {
     pub hosts: Vec<Host>,
     /// Whether the servers back up to [`Cluster::store`].
     pub has_backup: bool,
+    /// The setting `voters` of an [unattended](Self::unattended) cluster.
+    pub voters: Option<usize>,
     /// Where the cluster's directory is made. The default is the system's directory for temporary files.
     pub parent: Option<PathBuf>,
 }
@@ -139,6 +142,13 @@ impl ClusterConfig {
         self
     }
 
+    /// Asks for lasting tokens, a backup and `recovery` in place of `-init`. The agents may then start in any order.
+    #[must_use]
+    pub fn unattended(mut self, voters: usize) -> Self {
+        self.voters = Some(voters);
+        self.with_backup()
+    }
+
     /// Makes the cluster's directory in `parent`. A benchmark needs that, since temporary files may be in memory.
     #[must_use]
     pub fn below(mut self, parent: &Path) -> Self {
@@ -173,6 +183,7 @@ pub struct Cluster {
     /// The longest time of each of its waits.
     pub timeout: Duration,
     is_plain: bool,
+    is_unattended: bool,
     /// Has the rules of [`Self::cut_off`].
     router: Router,
     directory: PathBuf,
@@ -222,7 +233,7 @@ impl Cluster {
                 } else if spec.is_server {
                     set("bootstrap", json!(true));
                 }
-            } else if index == 0 {
+            } else if index == 0 && config.voters.is_none() {
                 set("init", json!(true));
             }
             if config.uses_relays {
@@ -238,11 +249,15 @@ impl Cluster {
             servers: config.servers,
             relays,
             is_plain: config.is_plain,
+            is_unattended: config.voters.is_some(),
             temporary: Some(root),
             ..of_agents
         };
         if config.has_backup {
             cluster.add_store();
+        }
+        if let Some(voters) = config.voters {
+            or_panic(cluster.add_secrets(voters));
         }
         cluster
     }
@@ -255,6 +270,7 @@ impl Cluster {
             relays: None,
             timeout: TIMEOUT,
             is_plain: true,
+            is_unattended: false,
             router: Router::default(),
             directory: directory.to_owned(),
             temporary: None,
@@ -296,7 +312,8 @@ impl Cluster {
     /// a join token.
     pub fn start(&mut self, index: usize) {
         let agent = &self.agents[index];
-        let is_new = !self.is_plain && !agent.data_dir().join("identity").exists();
+        let needs_tokens = !self.is_plain && !self.is_unattended;
+        let is_new = needs_tokens && !agent.data_dir().join("identity").exists();
         let is_founder = is_new && self.token().is_none();
         if is_new && !is_founder {
             let token = self.join_token(&json!({"Server": agent.spec.is_server}));

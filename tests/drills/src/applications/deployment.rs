@@ -17,7 +17,7 @@ use super::users::{User, find_primary, get_price, lock};
 use super::verdict::{Limits, Verdict};
 use crate::bench::by_hand::put_acl;
 use crate::unnoticed::testbed::{AFFECTED, OTHER, SPARE, Testbed};
-use crate::unnoticed::{Maker, PRODUCTION};
+use crate::unnoticed::{Maker, UNATTENDED};
 
 /// The client agents beside the applications, and the one beside HAProxy.
 pub(super) const MACHINES: [usize; 2] = [AFFECTED, OTHER];
@@ -81,7 +81,7 @@ pub(super) struct Deployment {
 
 impl Deployment {
     pub(super) fn start(programs: &Programs) -> Result<Self> {
-        let mut testbed = Testbed::without_applications(&programs.consul, Maker::Ours, PRODUCTION)?;
+        let mut testbed = Testbed::without_applications(&programs.consul, Maker::Ours, UNATTENDED)?;
         testbed.boot(testbed.position(EDGE))?;
         let machines = install(&testbed, programs)?;
         let edge = &testbed.agent(EDGE).spec;

@@ -45,6 +45,9 @@ const AGENTS_RESTART: Limits = Limits { lookups: Duration::from_secs(3), ..UNNOT
 /// behind expires within 30 s, and the lock-delay of 15 s follows.
 const SERVERS_LOST: Limits = Limits { job: Duration::from_secs(100), ..UNNOTICED };
 
+/// Like [`SERVERS_LOST`], with an outage that lasts until `recovery.after` has passed.
+const SERVERS_REPLACED: Limits = Limits { job: Duration::from_secs(135), ..UNNOTICED };
+
 pub(super) struct Event {
     pub(super) name: &'static str,
     cause: fn(&mut Deployment) -> Result<()>,
@@ -73,6 +76,7 @@ pub(super) const EVENTS: &[Event] = &[
     event("rolling", restart_agents, AGENTS_RESTART),
     event("outage", interrupt_servers, SERVERS_LOST),
     event("rebuild", rebuild, SERVERS_LOST),
+    event("replacement", replace_servers, SERVERS_REPLACED),
     event("setting-again", change_setting, UNNOTICED),
     Event { prepare: Some(shrink_servers), ..event("flood", fail_over_in_flood, MACHINE_LOST) },
 ];
@@ -279,6 +283,18 @@ fn rebuild(deployment: &mut Deployment) -> Result<()> {
     sleep(OUTAGE);
     testbed.cluster.reconnect()?;
     testbed.rebuild(&backup)?;
+    wait_for_servers(deployment)
+}
+
+/// All servers are lost, and empty ones with new names start. Nobody runs a command.
+fn replace_servers(deployment: &mut Deployment) -> Result<()> {
+    let testbed = &mut deployment.testbed;
+    testbed.cluster.sync_backup()?;
+    testbed.cluster.power_off(testbed.servers())?;
+    testbed.cluster.replace_servers();
+    sleep(OUTAGE);
+    testbed.cluster.reconnect()?;
+    testbed.servers().for_each(|server| testbed.cluster.start(server));
     wait_for_servers(deployment)
 }
 

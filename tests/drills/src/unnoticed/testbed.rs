@@ -47,6 +47,8 @@ pub(crate) struct Layout {
     pub(super) is_timed: bool,
     /// Whether gossip has its default timing. Otherwise it waits for minutes, so that no restart is too slow.
     pub(super) detects_failures: bool,
+    /// Whether our servers found and recover their cluster by themselves.
+    pub(super) is_unattended: bool,
 }
 
 pub(crate) struct Testbed {
@@ -87,6 +89,7 @@ impl Testbed {
         }
         let cluster = match maker {
             Maker::HashiCorp => by_hand::cluster(&config)?,
+            Maker::Ours if layout.is_unattended => Cluster::new(&config.unattended(layout.servers)),
             Maker::Ours => Cluster::new(&config.with_backup()),
         };
         let health = MockServer::start_at(ROUTER, |_| Response::status(200, ""));
@@ -100,7 +103,12 @@ impl Testbed {
 
     fn found(&mut self) -> Result<()> {
         self.cluster.agents.iter_mut().for_each(|agent| agent.spec.cores = None);
-        (0..self.position(SPARE)).try_for_each(|at| self.boot(at))?;
+        if self.layout.is_unattended {
+            // Nothing serves before all voters have started.
+            (0..self.position(SPARE)).for_each(|at| self.cluster.start(at));
+        } else {
+            (0..self.position(SPARE)).try_for_each(|at| self.boot(at))?;
+        }
         self.wait_until_whole()?;
         self.founded = Instant::now();
         Ok(())

@@ -69,6 +69,7 @@ impl Cluster {
         self.agents[..self.servers].iter_mut().for_each(Agent::kill);
         self.agents[..self.servers].iter().for_each(Agent::wipe);
         self.agents[0].spec.flags = self.restore_flags();
+        self.agents[0].spec.flags.push("-init".to_owned());
         self.agents[0].try_start()?;
         self.agents[0].wait_until_answers("PUT", "/v1/kv/ready").map(drop)
     }
