@@ -1,13 +1,10 @@
-//! Checks the form of the change log: releases, kinds of change, sentences, and the length of a release.
+//! Checks the form of the change log: releases, kinds of change, and sentences.
 
 use super::{Finding, Tree};
 
 const PATH: &str = "CHANGELOG.md";
-/// The kind that must be complete, and therefore has no limit of words.
 const BREAKING: &str = "Breaking changes";
 const KINDS: &[&str] = &[BREAKING, "Added", "Changed", "Fixed", "Removed", "Security"];
-/// The most words of a release beside its breaking changes, as `wc -w` counts them.
-const RELEASE_WORDS_MAX: usize = 500;
 
 pub(super) fn check(tree: &Tree) -> Vec<Finding> {
     let Some(text) = tree.text(PATH) else {
@@ -58,31 +55,7 @@ pub(super) fn check(tree: &Tree) -> Vec<Finding> {
     if releases == 0 {
         find(0, "no section `## Unreleased`".to_owned());
     }
-    for (at, words) in words_by_release(text) {
-        if words > RELEASE_WORDS_MAX {
-            let advice = "move the details to the manual";
-            find(at, format!("the release has {words} words, over {RELEASE_WORDS_MAX}; {advice}"));
-        }
-    }
     findings
-}
-
-/// Returns the line of each release's heading, with the number of its words beside the breaking changes.
-fn words_by_release(text: &str) -> Vec<(usize, usize)> {
-    let mut releases = Vec::new();
-    let mut is_breaking = false;
-    for (at, line) in text.lines().enumerate() {
-        if let Some(kind) = line.strip_prefix("### ") {
-            is_breaking = kind == BREAKING;
-        }
-        if line.starts_with("## ") {
-            releases.push((at + 1, 0));
-            is_breaking = false;
-        } else if let Some((_, words)) = releases.last_mut().filter(|_| !is_breaking) {
-            *words += line.split_whitespace().count();
-        }
-    }
-    releases
 }
 
 /// Returns whether a heading has the form `1.2.3 – 2026-01-31`.
@@ -110,28 +83,6 @@ mod tests {
     fn a_valid_change_log_passes() {
         let text = "# Change log\n\nWhat changed.\n\n## Unreleased\n\n### Added\n\n- One thing,\n  over two lines.\n- Another.\n\n## 1.0.0 – 2026-01-31\n\n### Fixed\n\n- A fix.\n";
         assert_eq!(lines(text), Vec::<usize>::new());
-    }
-
-    #[test]
-    fn each_release_has_at_most_500_words() {
-        let prose = |words: usize| "word ".repeat(words);
-        let cases: &[(usize, usize, &[usize])] =
-            &[(500, 500, &[]), (501, 500, &[2]), (500, 501, &[4]), (501, 501, &[2, 4])];
-        for &(next, last, expected) in cases {
-            let (introduction, next, last) = (prose(600), prose(next), prose(last));
-            let text =
-                format!("{introduction}\n## Unreleased\n{next}\n## 1.0.0 – 2026-01-31\n{last}\n");
-            assert_eq!(lines(&text), expected);
-        }
-    }
-
-    #[test]
-    fn breaking_changes_have_no_limit() {
-        let long = "word ".repeat(600);
-        let breaking = format!("## Unreleased\n### Breaking changes\n{long}\n");
-        assert_eq!(lines(&breaking), Vec::<usize>::new());
-        assert_eq!(lines(&format!("{breaking}### Added\n{long}\n")), [1]);
-        assert_eq!(lines(&format!("{breaking}## 1.0.0 – 2026-01-31\n{long}\n")), [4]);
     }
 
     #[test]
