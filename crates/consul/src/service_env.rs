@@ -60,7 +60,9 @@ pub(crate) fn with_credentials(
     let Ok(of_service) = read(config_dir) else { return variables };
     for (prefix, folder) in CLOUDS {
         let has_variable = own.iter().any(|(name, value)| {
-            name.starts_with(prefix) && !name.ends_with("_REGION") && !value.is_empty()
+            // These two name no credentials.
+            let is_neutral = name.ends_with("_REGION") || name == "AWS_EC2_METADATA_DISABLED";
+            name.starts_with(prefix) && !is_neutral && !value.is_empty()
         });
         let has_login = own.get("HOME").is_some_and(|home| Path::new(home).join(folder).exists());
         if has_variable || has_login {
@@ -93,6 +95,7 @@ mod tests {
         for (own, added) in [
             (None, vec![key, ("AWS_REGION", "eu"), azure]),
             (Some(("AWS_REGION", "us")), vec![key, azure]),
+            (Some(("AWS_EC2_METADATA_DISABLED", "true")), vec![key, ("AWS_REGION", "eu"), azure]),
             (Some(("AWS_PROFILE", "admin")), vec![azure]),
             (Some(("HOME", home)), vec![azure]),
         ] {

@@ -24,6 +24,9 @@ use crate::{release, start, watches};
 /// If the agent cannot start.
 pub fn agent(settings: Settings, arguments: &Arguments) -> anyhow::Result<u8> {
     datacenter_file::check(&settings)?;
+    if let Some(path) = &settings.process.pid_file {
+        PidFile::check(path)?;
+    }
     let raised = open_files::raise_limit();
     open_files::grow_table();
     let log = Log::start(settings.process.log_level)?;

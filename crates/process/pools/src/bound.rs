@@ -13,7 +13,7 @@ use config::Settings;
 use data_dir::layout::{LAN_KEYRING_FILE, WAN_KEYRING_FILE};
 use gossip::keyring::KeyringError;
 use gossip::member_file::{self, FileStorage, READ_BYTES_MAX, RejoinAfterLeave, Storage};
-use gossip::{Gate, Gossip, Keyring, Member, Observer, Sockets};
+use gossip::{Gate, Gossip, Keyring, Member, Observer, PoolKind, Sockets};
 use model::member_tags::MemberTags;
 use rand::seq::SliceRandom as _;
 use telemetry::logging::print_notice;
@@ -124,8 +124,16 @@ impl BoundPool {
     }
 
     /// Starts the pool. A server's `gate` judges HashiCorp's members before it shows itself to them.
-    pub async fn start(self, gate: Option<Gate>) -> Result<Gossip, gossip::StartError> {
-        Gossip::start(gossip::Config { gate, ..self.config }, Arc::new(self.sockets)).await
+    pub async fn start(self, gate: Option<Gate>) -> anyhow::Result<Gossip> {
+        let file = match self.config.kind {
+            PoolKind::Lan => LAN_MEMBERS_FILE,
+            PoolKind::Wan => WAN_MEMBERS_FILE,
+        };
+        let config = gossip::Config { gate, ..self.config };
+        match Gossip::start(config, Arc::new(self.sockets)).await {
+            Err(gossip::StartError::MemberFile(error)) => Err(error).context(unreadable(file)),
+            started => Ok(started?),
+        }
     }
 }
 
@@ -156,10 +164,14 @@ fn member_file(settings: &Settings, name: &str) -> Option<Arc<dyn Storage>> {
     Some(Arc::new(FileStorage::new(settings.node.data_dir.as_ref()?.join(name))))
 }
 
+fn unreadable(file: &str) -> String {
+    format!("cannot read {file} in the data directory")
+}
+
 /// Returns the addresses in the member file of the LAN pool, in random order.
 pub(super) fn remembered_members(settings: &Settings) -> anyhow::Result<Vec<SocketAddr>> {
     let Some(file) = member_file(settings, LAN_MEMBERS_FILE) else { return Ok(Vec::new()) };
-    let content = file.read(READ_BYTES_MAX).map_err(gossip::StartError::MemberFile)?;
+    let content = file.read(READ_BYTES_MAX).with_context(|| unreadable(LAN_MEMBERS_FILE))?;
     let saved = member_file::decode(&content.bytes, RejoinAfterLeave::Yes);
     let mut addresses = Vec::from_iter(saved.members.into_values());
     addresses.shuffle(&mut rand::rng());

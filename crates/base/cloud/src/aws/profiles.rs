@@ -179,6 +179,8 @@ fn sections(path: &Path, is_named: bool) -> Result<Vec<(String, Values)>, Error>
             return Err(Error::Credentials(format!("cannot read {}: {error}", path.display())));
         }
     };
+    // Python, and so the AWS CLI, also ends a line at a carriage return.
+    let text = text.replace("\r\n", "\n").replace('\r', "\n");
     parse(text).map_err(|cause| Error::Credentials(format!("{}, {cause}", path.display())))
 }
 
@@ -303,7 +305,7 @@ mod tests {
             ("k = a\n  # remark\nother = b", "a"),
             ("k = get\n  --user a", "get\n--user a"),
         ] {
-            for line_end in ["\n", "\r\n"] {
+            for line_end in ["\n", "\r\n", "\r"] {
                 let config = format!("[default]\n{settings}\n").replace('\n', line_end);
                 let profiles = read(&config, "").unwrap();
                 assert_eq!(profiles.get("default").unwrap().get("k"), Some(expected), "{config:?}");

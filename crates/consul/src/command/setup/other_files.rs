@@ -1,9 +1,9 @@
 //! The configuration files beside `setup.hcl`, which are the operator's.
 
-use std::fs;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
-use anyhow::{Result, ensure};
+use anyhow::{Result, anyhow, ensure};
 use config::{ConfigError, DecodeError, Document, Format};
 use serde_json::Value;
 use wording::labeled;
@@ -16,8 +16,9 @@ pub(super) struct OtherFiles(Vec<(PathBuf, Document)>);
 
 impl OtherFiles {
     pub(super) fn read(config_dir: &Path) -> Result<Self> {
-        let entries = fs::read_dir(config_dir).into_iter().flatten().flatten();
-        let mut paths = Vec::from_iter(entries.map(|entry| entry.path()));
+        let mut paths = list(config_dir).map_err(|error| {
+            anyhow!("Error reading {}: {}", config_dir.display(), gocompat::reason(&error))
+        })?;
         paths.retain(|path| path.is_file() && !path.ends_with(FILE));
         paths.sort();
         let mut files = Vec::new();
@@ -80,6 +81,15 @@ impl OtherFiles {
             );
         }
         Ok(None)
+    }
+}
+
+/// Returns the paths in a directory; none if it is yet to be made.
+fn list(dir: &Path) -> io::Result<Vec<PathBuf>> {
+    match fs::read_dir(dir) {
+        Ok(entries) => entries.map(|entry| Ok(entry?.path())).collect(),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
+        Err(error) => Err(error),
     }
 }
 
