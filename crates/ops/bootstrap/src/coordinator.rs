@@ -174,6 +174,10 @@ impl<S: Surroundings> Coordinator<S> {
         }
         let decision = decide(&facts);
         let obstacle = match &decision {
+            // The others would wait for this server, which alone has read the backup.
+            Decision::Wait(reason @ Reason::TokenRevoked) if facts.inspection.is_some() => {
+                Some(reason.to_string())
+            }
             Decision::Wait(reason) if reason.is_obstacle() => Some(reason.to_string()),
             Decision::Wait(_) | Decision::Join(_) | Decision::Inspect(_) | Decision::Act(_) => None,
         };

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use bodies::recovery::{RecoveryPlan, RecoveryServer, RecoveryStore};
 use bootstrap::{
-    Action, Command, Coordinator, Decision, Facts, Report, Source, StoreState, Surroundings,
-    decide, warnings,
+    Action, Command, Coordinator, Decision, Facts, Reason, Report, Source, StoreState,
+    Surroundings, decide, warnings,
 };
 use data_encoding::HEXLOWER;
 use tokio::time::{Instant, sleep};
@@ -110,6 +110,14 @@ impl Proposal {
             plan.id = HEXLOWER.encode(&authority::hash(seen.as_bytes())[..8]);
         }
         Self { facts, action, plan }
+    }
+}
+
+/// Tells a person why their attempt has not begun. Commands at two servers may end each other's.
+pub(crate) fn explain_failure(reason: &Reason) -> String {
+    match reason {
+        Reason::GivenUp(_) => format!("{reason}; repeat the command, at one server only"),
+        _ => reason.to_string(),
     }
 }
 

@@ -33,7 +33,7 @@ use self::endpoint::Order;
 use self::ports::Ports;
 use crate::applicant::{Applicant, block_on};
 use crate::meeting::Meetings;
-use crate::plan::Proposal;
+use crate::plan::{self, Proposal};
 use crate::promise_file::PromiseFile;
 use crate::rebuild::{FetchLatest, Latest, NO_AUTHORITY, configured_keys};
 use crate::{founder, join, staging};
@@ -45,6 +45,10 @@ const HASTE: Duration = Duration::from_secs(10);
 
 /// The time after which an unchanged reason is logged again.
 const REPEAT_INTERVAL: Duration = Duration::from_mins(5);
+
+/// The warning for a person whose servers have such a token.
+const REVOKED_TOKEN: &str =
+    "the join token is revoked or has expired, so the other servers will need a new one";
 
 /// Gives the server an identity. It waits without a limit.
 pub(crate) fn run(
@@ -116,14 +120,9 @@ impl Waiting<'_> {
                 self.coordinator.inspected(inspection.map_err(|error| first_line(&error)));
                 return Ok(false);
             }
-            Round::Act(attempt) => match self.carry_out(&attempt) {
-                Ok(()) => return Ok(true),
-                Err(error) => {
-                    self.show(format!("the attempt has failed: {}", first_line(&error)));
-                    // Its cause, such as a full disk, may last, and each attempt leaves records in the store.
-                    return self.pause(HASTE);
-                }
-            },
+            Round::Act(attempt) if self.try_attempt(&attempt) => return Ok(true),
+            // The cause of its failure, such as a full disk, may last, and each attempt leaves records in the store.
+            Round::Act(_) => return self.pause(HASTE),
         };
         self.show(reason);
         let pause = if self.changed_at.elapsed() < HASTE { PAUSE_MIN } else { PAUSE_MAX };
@@ -146,7 +145,14 @@ impl Waiting<'_> {
         // The attempt goes on if the person has left.
         let _ = reply.send(response);
         let Some(attempt) = attempt else { return Ok(false) };
-        self.carry_out(&attempt).map(|()| true)
+        Ok(self.try_attempt(&attempt))
+    }
+
+    /// Returns whether an attempt has made the cluster. Otherwise the server waits on, since another one may have.
+    fn try_attempt(&mut self, attempt: &Attempt) -> bool {
+        let Err(error) = self.carry_out(attempt) else { return true };
+        self.show(format!("the attempt has failed: {}", first_line(&error)));
+        false
     }
 
     /// Tells the log, the service manager and HTTP why this server waits.
@@ -234,14 +240,30 @@ impl Waiting<'_> {
         }
         proposal.plan.needs_identity = proposal.is_encrypted() && request.identity.is_empty();
         if request.plan.is_empty() {
+            if proposal.action.is_some() && !proposal.plan.needs_identity {
+                let inspection = self.read_proposed(&proposal, request)?;
+                self.latest = None;
+                if !inspection.accepts_token {
+                    proposal.plan.warnings.push(REVOKED_TOKEN.to_owned());
+                }
+            }
             return Ok((proposal.plan, None));
         }
-
         let action = proposal.confirmed(&request.plan).map_err(|cause| anyhow!(cause))?;
-        let keys = Identities::read(request.identity.as_bytes()).context("-identity")?;
-        self.read_latest(proposal.store().unwrap_or_default(), Some(keys))?;
+        self.read_proposed(&proposal, request)?;
         let begun = self.ports.block_on(self.coordinator.begin(action, Some(Command::Recover)));
-        Ok((proposal.plan, Some(begun?)))
+        let attempt = begun.map_err(|reason| anyhow!(plan::explain_failure(&reason)))?;
+        Ok((proposal.plan, Some(attempt)))
+    }
+
+    /// Builds the state of a proposal's store with the person's key.
+    fn read_proposed(
+        &mut self,
+        proposal: &Proposal,
+        request: &RecoveryRequest,
+    ) -> Result<Inspection> {
+        let keys = Identities::read(request.identity.as_bytes()).context("-identity")?;
+        self.read_latest(proposal.store().unwrap_or_default(), Some(keys))
     }
 
     /// Makes the cluster of an attempt, or gives the attempt up.

@@ -250,7 +250,8 @@ impl Rounds {
     /// Begins a person's attempt.
     async fn recover(&mut self, action: &Action, keys: String) -> Result<Restart, String> {
         let begun = Box::pin(self.coordinator.begin(action, Some(Command::Recover))).await;
-        self.restart_for(&begun.map_err(|reason| reason.to_string())?, keys).await
+        self.restart_for(&begun.map_err(|reason| crate::plan::explain_failure(&reason))?, keys)
+            .await
     }
 
     async fn restart_for(&mut self, attempt: &Attempt, keys: String) -> Result<Restart, String> {

@@ -1,6 +1,7 @@
 //! What the crate `bootstrap` needs of an empty server.
 
 use std::io;
+use std::path::Path;
 use std::sync::Arc;
 
 use authority::join_token::Invitation;
@@ -88,6 +89,12 @@ impl Surroundings for EmptySurroundings {
     }
 
     fn open_store(&self, url: &str) -> Result<Store, String> {
+        // A founding would create the whole path, on the disk below a mount that is missing.
+        let path = Path::new(url);
+        let has_no_parent = || path.parent().is_some_and(|parent| !parent.is_dir());
+        if self.policy().may_found && path.is_absolute() && has_no_parent() {
+            return Err("the directory above it is missing; is it mounted?".to_owned());
+        }
         server_backup::open_store(&self.settings, url)
     }
 

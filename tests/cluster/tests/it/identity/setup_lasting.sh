@@ -15,6 +15,9 @@ consul setup secrets -address=127.0.0.1 -address=127.0.0.2 -address=127.0.0.3
 
 fails 'with -backup, or add -no-backup' on s1 1 join server.token
 fails "this is a client's token" on s1 1 join "${server[@]}" client.token
+consul keygen -snapshot -save-secret=other.key
+prints 'not the key that was made' consul setup join -dry-run -config-dir=unused -data-dir=unused -bind=127.0.0.9 \
+  -backup="$PWD/store" -recover-after=1h -identity=other.key server.token
 fails 'identity file admin.env' on s1 1 join "${server[@]}" -identity=admin.env server.token
 fails 'never in a URL' on s1 1 join -backup=s3://id:secret@bucket/prod server.token
 [ "$(echo s1*/*)" = s1.d/own.hcl ]

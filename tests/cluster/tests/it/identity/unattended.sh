@@ -9,7 +9,11 @@ server() {
 }
 waits() { prints "$2" curl -s "127.0.0.$1:8500/v1/agent/ready"; }
 
-refused 'for a client agent' s0 -server -voters=3 -join-token-file=client.token
+refused 'for a client agent' s9 -server -voters=3 -join-token-file=client.token
+start s0 5 -server -voters=1 -join-token-file=server.token -backup="$PWD/unmounted/store"
+eventually waits 5 'is it mounted'
+crash s0
+test ! -e unmounted
 server s1 1
 server s2 2
 eventually waits 1 '2 of 3 servers have met'
@@ -22,6 +26,7 @@ eventually test ! -e s1/promise.json
 
 mv recovery.key right.key
 consul keygen -snapshot -save-secret=recovery.key
+cp recovery.key wrong.key
 eventually fails "recovery.identity_file doesn't open the backup" consul status
 mv right.key recovery.key
 
@@ -39,6 +44,7 @@ test ! -e store
 touch -d '10 minutes ago' away/heartbeats/*
 mv away store
 server n1 1
+eventually fails 'no identity matches' consul operator recover -dry-run -identity=wrong.key
 server n2 2
 server n3 3
 eventually prints '^paid$' consul kv get order

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-use authority::join_token::Invitation;
+use authority::join_token::{Invitation, Lasting};
 use backup::location::parse_store;
 use config::Settings;
 use model::trust::JoinRole;
@@ -58,7 +58,16 @@ pub(super) fn join(
     let settings = machine.settings(&role)?;
     let mut copies = Vec::from_iter(copy_of_token(machine, token, &settings)?);
     if let Some(file) = &request.server.identity {
-        copies.extend(copy_of_key(machine, file, console)?);
+        // A cluster that has run may have other keys by now, and its status checks this one.
+        let mut recipients = &[][..];
+        if let Some(Lasting { founding: Some(founding), .. }) = &token.lasting
+            && !has_joined
+            && may_found(token)?
+            && settings.backup.recipients.is_empty()
+        {
+            recipients = &founding.recipients;
+        }
+        copies.extend(copy_of_key(machine, file, recipients, console)?);
     }
 
     let named = request.stores.unwrap_or_default();
@@ -144,15 +153,22 @@ fn copy_of_token(
     Ok(None)
 }
 
-/// Like [`copy_of_token`], for the `file` of `-identity`.
+/// Like [`copy_of_token`], for the `file` of `-identity`. It warns unless that has the key of one of the `recipients`, if any.
 fn copy_of_key(
     machine: &Machine,
     file: &str,
+    recipients: &[String],
     console: &mut Console<'_>,
 ) -> Result<Option<SecretCopy>> {
     let text = texts::read_keys(file, console)?;
     let keys = Identities::read(text.as_bytes())
         .map_err(|error| labeled!("identity file {}: {error}", shown_path(Path::new(file))))?;
+    let is_known = keys.recipients().iter().any(|key| recipients.contains(&key.to_string()));
+    if !is_known && !recipients.is_empty() {
+        console.eprintln(
+            "Warning: -identity is not the key that was made with this token. Unless the cluster has changed its key, it can't recover",
+        );
+    }
     let Some((other, named)) = machine.others.get("recovery.identity_file") else {
         let path = machine.config_dir.join(KEY_FILE);
         return Ok(Some(SecretCopy { path, text, keeps_former: true }));
