@@ -338,7 +338,7 @@ const GROUPS: &[Group] = &[
     Group {
         name: "join-token",
         summary: "Manage the tokens with which agents join",
-        about: "Create, list and revoke the tokens with which agents join a cluster that -init has made.",
+        about: "Create, list and revoke the tokens with which agents join a cluster.",
     },
     Group {
         name: "kv",

@@ -226,7 +226,7 @@ async fn secure(
         Expected::Roots { .. } => tls::connect_unverified(socket).await,
     };
     handshake.map_err(|error| {
-        unavailable(format!("{error}; only the server port of a cluster with -init or auto_encrypt.allow_tls issues certificates"))
+        unavailable(format!("{error}; the server may still wait for its cluster, or this is not the server port of a cluster that issues certificates"))
     })
 }
 

@@ -252,7 +252,7 @@ fn authority<'a>(local: &LocalServer, table: &'a TrustTable) -> Result<&'a Autho
     let TrustConfig { is_enrolled, auto_encrypt, .. } = local.config.trust;
     if !is_enrolled && !auto_encrypt {
         return Err(Error::invalid(
-            "this cluster has no certificate authority: it needs -init, or auto_encrypt.allow_tls",
+            "this cluster has no certificate authority: it needs 'consul setup', or auto_encrypt.allow_tls",
         ));
     }
     table.authority().ok_or_else(|| {
@@ -265,7 +265,9 @@ fn authority<'a>(local: &LocalServer, table: &'a TrustTable) -> Result<&'a Autho
 fn cluster<'a>(local: &LocalServer, table: &'a TrustTable) -> Result<&'a ClusterSettings, Error> {
     let cluster = table.cluster().filter(|_| local.config.trust.is_enrolled);
     cluster.ok_or_else(|| {
-        Error::invalid("join tokens need a cluster that 'consul agent -server -init' has made")
+        Error::invalid(
+            "join tokens need a cluster that 'consul setup', -init or a join token has founded",
+        )
     })
 }
 

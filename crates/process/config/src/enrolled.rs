@@ -144,7 +144,7 @@ pub(super) fn enforce(
     // A second bootstrap would make a second cluster with the same authority.
     if settings.server.bootstrap || settings.server.bootstrap_expect.is_some() {
         settings.diagnostics.warnings.push(
-            "bootstrap and bootstrap_expect have no effect in a cluster that -init has made"
+            "bootstrap and bootstrap_expect have no effect in a cluster with join tokens"
                 .to_owned(),
         );
     }

@@ -13,8 +13,8 @@ use super::Reviser;
 use crate::local::{LocalServer, directory};
 
 /// The warning for a snapshot whose agents can't reach the cluster that restores it.
-const OTHER_AUTHORITY: &str = "the snapshot is from another cluster that -init has made, and this restore brings back neither \
-    its authority nor its gossip key, so the agents of that cluster can't join this one. If its servers are lost, stop these \
+const OTHER_AUTHORITY: &str = "the snapshot is from another cluster with its own authority, and this restore brings back neither \
+    that authority nor its gossip key, so the agents of that cluster can't join this one. If its servers are lost, stop these \
     servers, and start one on an empty data directory with 'consul agent -server -init -restore=BACKUP'";
 
 /// Returns whether a snapshot is known to be from this cluster, so that its agents that still run are in this pool.

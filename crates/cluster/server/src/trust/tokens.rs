@@ -40,7 +40,9 @@ fn of_primary<'a>(
         )));
     }
     table.cluster().filter(|_| local.config.trust.is_enrolled).ok_or_else(|| {
-        Error::invalid("only a cluster that 'consul agent -server -init' has made has this token")
+        Error::invalid(
+            "only a cluster that 'consul setup', -init or a join token has founded has this token",
+        )
     })
 }
 

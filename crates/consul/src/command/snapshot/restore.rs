@@ -226,7 +226,7 @@ pub(crate) const RESTORE: Syntax = Syntax {
          The snapshot is verified before anything changes. The servers keep the replaced state, and the \
          command prints the 'consul history undo' that brings it back. A cluster with data refuses a snapshot that is \
          redacted, or from another cluster or datacenter. Tokens that it has deleted stay deleted. On a terminal, the \
-         command asks about both. After the loss of all servers of a cluster that -init has made, use \
+         command asks about both. After the loss of all servers of a cluster with join tokens, use \
          'consul setup restore' instead.\n\nWith -only, -skip or -kv-prefix, restore only a \
          part of the snapshot, in one atomic change. Restored sessions need their nodes. \
          HashiCorp's servers reject partial restores.\n\n\

@@ -64,7 +64,7 @@ pub(crate) const AUTHORITY: Syntax = Syntax {
     name: "tls ca create",
     arguments: &[],
     summary: "Create a certificate authority in files",
-    about: "Write a certificate authority and its key into the current directory. A cluster that -init has made needs none.",
+    about: "Write a certificate authority and its key into the current directory. A cluster with join tokens needs none.",
     example: "consul tls ca create",
     flags: &[AuthorityFlags::TABLE, output::FORMAT],
 };

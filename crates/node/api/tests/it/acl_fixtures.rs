@@ -35,7 +35,8 @@ pub(crate) fn response(name: &str, meta: &Meta) -> FakeResponse {
             return trust(TrustResponse::JoinToken(join_token(), Secret("text".into())));
         }
         "lasting-join-token" => {
-            let token = JoinToken::lasting(id(8), JoinRole::Server);
+            let token =
+                JoinToken { is_founding: true, ..JoinToken::lasting(id(8), JoinRole::Server) };
             return trust(TrustResponse::JoinToken(token, Secret("text".into())));
         }
         "join-addresses" => return trust(TrustResponse::JoinAddresses(vec!["consul".to_owned()])),

@@ -7,11 +7,12 @@ use model::history::{
     KeyCount, Kind, Left, LeftReason, Missing, MissingReason, Origin, Purge, RecordId, Refusal,
     Reverted, ShownImage, Status, Timeline, Withheld,
 };
+use model::trust::{ClusterSettings, TrustRow};
 use model::{AutopilotConfig, Lane, OperationResponse, ReadResponse, Uuid};
 use rpc::Meta;
 use testkit::FakeResponse;
 
-use crate::{acl_fixtures, fixtures};
+use crate::{acl_fixtures, fixtures, recovery_fixtures};
 
 const TIMELINE: Uuid = Uuid::from_u128(0x0b9e_52c4 << 96);
 const FIRST: RecordId = RecordId { index: 3, time_ms: 1_799_000_000_000 };
@@ -198,6 +199,11 @@ fn image(name: &str) -> Image {
         "limits" => Image::Limits(vec![(Lane::Keys, 500)]),
         "backup" => Image::Backup(model::backup::Settings::default().into()),
         "export" => Image::Export(11),
+        "recovered" => {
+            let recoveries = vec![recovery_fixtures::record()];
+            let cluster = ClusterSettings { recoveries, ..ClusterSettings::default() };
+            Image::Trust(Arc::new(TrustRow::Cluster(cluster)))
+        }
         "start" => Image::Timeline(timeline()),
         "purge" => Image::Purge(purge(false).into()),
         "purge-prefix" => Image::Purge(purge(true).into()),

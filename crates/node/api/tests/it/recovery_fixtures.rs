@@ -49,11 +49,15 @@ fn plan(request: &RecoveryRequest) -> Result<RecoveryPlan, String> {
 }
 
 pub(crate) fn acknowledged() -> FakeResponse {
-    FakeResponse::Operate(OperationResponse::Recoveries(vec![RecoveryRecord {
+    FakeResponse::Operate(OperationResponse::Recoveries(vec![record()]))
+}
+
+pub(crate) fn record() -> RecoveryRecord {
+    RecoveryRecord {
         attempt: Uuid::from_u128(1),
         time_ms: 1_700_000_000_000,
         node: "s1".to_owned(),
         source: "s3://b".to_owned(),
         is_acknowledged: true,
-    }]))
+    }
 }

@@ -1,12 +1,13 @@
 # shellcheck shell=bash
 # The catalog that the examples of the reference of DNS ask about.
 
-put() { curl -fsS -X PUT -H "X-Consul-Token: $CONSUL_HTTP_TOKEN" "localhost:8500/v1/$1" -d "$2"; }
+put() { curl -fsS -X "${3:-PUT}" -H "X-Consul-Token: $CONSUL_HTTP_TOKEN" "localhost:8500/v1/$1" -d "$2"; }
 
 register_external_nodes() {
   put catalog/register '{"Node": "external-db", "Address": "10.0.0.20", "NodeMeta": {"rack": "r1"},
     "TaggedAddresses": {"lan_ipv4": "10.0.0.20", "lan_ipv6": "2001:db8::20"}, "Service": {"Service": "db", "Port": 5432}}'
   put catalog/register '{"Node": "external-mail", "Address": "mail.example.com", "Service": {"Service": "mail", "Port": 25}}'
+  put query '{"Name": "shop", "Service": {"Service": "web", "Tags": ["v2"]}}' POST
 }
 
 register_examples() {
