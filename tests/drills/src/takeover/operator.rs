@@ -134,7 +134,9 @@ impl<'a, 'b> Operator<'a, 'b> {
             let standing = self.run(&words, Side::Old, survivor, None)?;
             let advice = standing.last_line();
             let undoes = advice.contains("frozen and saved") && std::mem::take(&mut prefers_undo);
-            if undoes || advice.contains(BEGIN_AGAIN) {
+            // The leader was killed before the command had changed anything.
+            let has_not_begun = advice.contains("Error asking the leader");
+            if undoes || has_not_begun || advice.contains(BEGIN_AGAIN) {
                 if advice.contains("migrate back") {
                     let back = ["back".to_owned(), words[2].clone()];
                     let ending = self.run(&back, Side::Old, survivor, None)?;
