@@ -89,7 +89,12 @@ fn unattended(facts: &Facts) -> Result<Decision, Reason> {
 
     let Some(after) = facts.policy.recovery_after else { return Err(Reason::RecoveryIsOff) };
     if facts.backups().all(|(_, backup)| backup.pulse == Pulse::Missing) {
-        return Err(Reason::NoHeartbeat);
+        // The backup's settings may name a store that has one. Each empty server must see that, or it holds the others up.
+        let is_due = !facts.own.is_member && facts.inspection.is_none();
+        return match &facts.latest {
+            Some(latest) if is_due => Ok(Decision::Inspect(latest.store.clone())),
+            Some(_) | None => Err(Reason::NoHeartbeat),
+        };
     }
     let voters = agreed_voters(facts)?;
     require_unclaimed(facts)?;

@@ -5,7 +5,9 @@
 
 use std::time::Duration;
 
-use simulation::{Failure, Plan, run, run_agents, run_backups, run_datacenters, run_operator};
+use simulation::{
+    Failure, Plan, run, run_agents, run_backups, run_datacenters, run_operator, run_unattended,
+};
 
 /// Asserts that a seed of this length violates no property.
 fn assert_passes<T: 'static>(
@@ -73,4 +75,9 @@ fn after_a_power_failure_a_server_starts_behind_its_last_saved_contact() {
 #[test]
 fn a_server_catches_up_while_it_runs_a_stale_read() {
     assert_passes(run_operator, 60, 2_026_697);
+}
+
+#[test]
+fn empty_servers_find_the_only_heartbeat_in_a_store_that_the_backup_names() {
+    assert_passes(run_unattended, 500, 825);
 }

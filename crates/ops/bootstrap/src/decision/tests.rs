@@ -173,6 +173,10 @@ fn replacements_recover_a_quiet_cluster_from_its_backup() {
             ("NotQuiet", |facts| facts.peers[0].quiet = Some(seconds(119))),
             ("NotQuiet", |facts| testify(facts, |it| it.leader_ago = Some(seconds(119)))),
             ("NoHeartbeat", |facts| backup(facts).pulse = Pulse::Missing),
+            ("inspect store", |facts| {
+                (facts.own, facts.inspection) = (empty("z"), None);
+                backup(facts).pulse = Pulse::Missing;
+            }),
             ("ForeignStore", |facts| backup(facts).pulse = Pulse::Foreign),
             ("RecoveryIsOff", |facts| facts.policy.recovery_after = None),
             ("TooFewToRecover", |facts| facts.peers.truncate(1)),
