@@ -71,7 +71,7 @@ describe("outages", { concurrency: true }, () => {
     await second.kill();
     await user.sees("Node s2 is unreachable.");
     await third.kill();
-    await until(async () => /critical .*(s2.*s3|s3.*s2).*peers\.json/.test(await user.text(".doctor")));
+    await until(async () => /critical .*(s2.*s3|s3.*s2).*consul operator recover/.test(await user.text(".doctor")));
     await until(async () => (await user.text(".live")) === "No leader");
     await user.click("Services", "Find out why");
     await user.sees("What consul status says");
