@@ -225,7 +225,8 @@ test("a policy is reverted, and a deleted token returns only on request", async 
   await agent.request("DELETE", `acl/token/${token.AccessorID}`);
   await user.click(user.page.locator("#sections").getByText("History"), user.record("deleted token intern"), "intern");
   await user.sees("Tokens / intern");
-  await user.click("Revert…");
+  // The records load in any order, and that of the creation has such a button too.
+  await user.click(user.record("deleted token").locator("..").getByRole("button", { name: "Revert…" }));
   await user.sees("This would bring back a deleted token");
   await user.click(user.page.getByLabel("Bring the token back"));
   await user.sees("gets access again");
