@@ -219,6 +219,13 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} answers DNS queries from stale data"
           description: Check that this agent reaches a server, and every server the leader.
+      - alert: ConsulStaleReads
+        expr: rate(consul_copies_http_answers[5m]) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} answers HTTP reads from its copies"
+          description: Check that this agent reaches a server, and every server the leader.
       - alert: ConsulKeyReplicationLagging
         expr: consul_kv_replication_lag > 900 and on (job, instance) consul_raft_isLeader == 1
         labels: {severity: warning}

@@ -49,6 +49,8 @@ tests:
       - {series: 'consul_memberlist_health_score{job="consul-faulty"}', values: 3x30}
       - {series: 'consul_dns_stale_queries{job="consul-healthy"}', values: 5x30}
       - {series: 'consul_dns_stale_queries{job="consul-faulty"}', values: 0+5x30}
+      - {series: 'consul_copies_http_answers{job="consul-healthy"}', values: 5x30}
+      - {series: 'consul_copies_http_answers{job="consul-faulty"}', values: 0+5x30}
       - {series: 'consul_kv_replication_lag{job="consul-healthy"}', values: 1x30}
       - {series: 'consul_kv_replication_lag{job="consul-faulty"}', values: 2000x30}
       - {series: 'consul_kv_replication_held_deletions{job="consul-healthy"}', values: 0x30}
@@ -109,6 +111,7 @@ tests:
           - {labels: '{alertname="ConsulWritesQueued",job="consul-faulty"}', value: 1}
           - {labels: '{alertname="ConsulGossipDegraded",job="consul-faulty"}', value: 1}
           - {labels: '{alertname="ConsulStaleDns",job="consul-faulty"}', value: 1}
+          - {labels: '{alertname="ConsulStaleReads",job="consul-faulty"}', value: 1}
           - {labels: '{alertname="ConsulKeyReplicationLagging",job="consul-faulty"}', value: 1}
           - {labels: '{alertname="ConsulKeyDeletionsHeld",job="consul-faulty"}', value: 1}
   - name: capacity

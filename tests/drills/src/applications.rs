@@ -10,6 +10,7 @@
 //! 3. The application has each change of its setting within 2 s.
 //! 4. Two jobs never run at once, and a stopped `consul lock` exits with 0.
 //! 5. An application that floods small servers is refused, ends none of them, and leaves no gap in the backup.
+//! 6. Without servers, the application starts with its present setting, and HAProxy routes only to the living.
 
 mod deployment;
 mod events;

@@ -35,7 +35,7 @@ fn entry() -> KvEntry {
 }
 
 fn found(index: u64) -> FakeResponse {
-    let meta = Meta { index, last_contact: Duration::ZERO, known_leader: true, is_filtered: false };
+    let meta = Meta { index, known_leader: true, ..Meta::default() };
     FakeResponse::Read(ReadResponse::KvGet(Some(entry())), meta)
 }
 

@@ -1,11 +1,12 @@
 //! The interface to the servers: reads, writes, snapshots and operations, wherever the servers are.
 
 use std::fmt;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::TryFutureExt as _;
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, Either};
 use model::{
     Command, CommandResponse, Error, Operation, OperationResponse, Peers, ReadRequest,
     ReadResponse, Text, TypedOperation, TypedRead, operation,
@@ -14,13 +15,16 @@ use protocol::{
     Consistency, Meta, OperateOptions, ReadOptions, RestoreOptions, RestoreSummary, SaveOptions,
     SnapshotHistory, WithMeta, WriteOptions,
 };
+use tokio::time::Instant;
 
+use crate::copies::Accepted;
 use crate::remote::unexpected_response;
 use crate::subscriptions::Subscriptions;
 use crate::{ByteStream, pages};
 
 mod lists;
 mod near;
+mod outage;
 
 pub use lists::{ListBody, ListStream, Listed};
 
@@ -47,6 +51,16 @@ pub trait Backend: Send + Sync + 'static {
     /// Returns whether lists that are read with these options come from other members, which all serve subscriptions and pages.
     fn subscribes(&self, _options: &ReadOptions) -> bool {
         false
+    }
+
+    /// Returns whether a server in this process answers reads with these options from its own state.
+    fn reads_own_state(&self, _options: &ReadOptions) -> bool {
+        false
+    }
+
+    /// Returns when bytes last arrived from a server; `None` without a connection.
+    fn last_heard(&self) -> Option<Instant> {
+        None
     }
 
     /// Applies a command; when it returns, the effect is durable.
@@ -77,9 +91,12 @@ pub trait Backend: Send + Sync + 'static {
 /// A handle to the servers; all layers above use it.
 #[derive(Clone)]
 pub struct Cluster {
-    backend: Arc<dyn Backend>,
-    subscriptions: Arc<Subscriptions>,
+    pub(crate) backend: Arc<dyn Backend>,
+    pub(crate) subscriptions: Arc<Subscriptions>,
     max_stale: Option<Duration>,
+    deadline: Option<Instant>,
+    /// The old data that its reads accept.
+    accepted: Option<Accepted>,
 }
 
 impl fmt::Debug for Cluster {
@@ -93,13 +110,30 @@ impl Cluster {
     pub fn new(backend: impl Backend) -> Self {
         let backend: Arc<dyn Backend> = Arc::new(backend);
         let subscriptions = Arc::new(Subscriptions::new(Arc::clone(&backend)));
-        Self { backend, subscriptions, max_stale: None }
+        Self { backend, subscriptions, max_stale: None, deadline: None, accepted: None }
     }
 
     /// Returns a handle that repeats a stale read on the leader if its server has not heard from one for longer than `limit`.
     #[must_use]
     pub fn with_max_stale(&self, limit: Duration) -> Self {
         Self { max_stale: Some(limit), ..self.clone() }
+    }
+
+    /// Returns a handle whose reads stop waiting for the servers at this time.
+    #[must_use]
+    pub fn with_deadline(self, deadline: Instant) -> Self {
+        Self { deadline: Some(deadline), ..self }
+    }
+
+    /// Waits for the servers' response until the handle's deadline.
+    async fn in_time<T>(
+        &self,
+        response: Pin<&mut impl Future<Output = Result<T, Error>>>,
+    ) -> Result<T, Error> {
+        let Some(deadline) = self.deadline else { return response.await };
+        let late = |_| Err(Error::Unavailable("the servers have not responded in time".to_owned()));
+        // Boxed, so that the futures of other reads don't grow.
+        Box::pin(tokio::time::timeout_at(deadline, response)).await.unwrap_or_else(late)
     }
 
     /// Tells the subscriptions of an error, with the token and the datacenter of its request.
@@ -142,6 +176,21 @@ impl Cluster {
         request: ReadRequest,
         options: ReadOptions,
     ) -> impl Future<Output = Result<WithMeta<ReadResponse>, Error>> {
+        if self.accepted.is_none() && self.deadline.is_none() {
+            return Either::Left(self.read_servers(request, options));
+        }
+        match self.copies_for(&request, &options) {
+            None if self.deadline.is_none() => Either::Left(self.read_servers(request, options)),
+            copies => Either::Right(self.read_whole_or_copy(copies, request, options)),
+        }
+    }
+
+    /// Reads from the servers, and never from a copy.
+    fn read_servers(
+        &self,
+        request: ReadRequest,
+        options: ReadOptions,
+    ) -> impl Future<Output = Result<WithMeta<ReadResponse>, Error>> {
         // A prepared query may have a token of its own.
         let is_caller = !matches!(request, ReadRequest::QueryExecute(_));
         let caller = is_caller.then(|| (options.token.clone(), options.datacenter.clone()));
@@ -157,7 +206,7 @@ impl Cluster {
         request: ReadRequest,
         options: ReadOptions,
     ) -> Result<WithMeta<ReadResponse>, Error> {
-        let started = tokio::time::Instant::now();
+        let started = Instant::now();
         let first = read_whole(&self.backend, request.clone(), options.clone()).await?;
         if !self.is_too_stale(options.consistency, &first.meta) {
             return Ok(first);

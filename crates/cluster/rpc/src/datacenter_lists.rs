@@ -1,5 +1,7 @@
 //! The lists of datacenters.
 
+use std::pin::pin;
+
 use model::{DatacenterCoordinates, Error, Text, TypedOperation, operation};
 
 use crate::{Cluster, OperateOptions};
@@ -24,10 +26,13 @@ impl Cluster {
     }
 
     async fn list<O: TypedOperation>(&self, operation: O) -> Result<Option<O::Response>, Error> {
-        match self.operate(operation, OperateOptions::default()).await {
-            // This agent has sent nothing. The error of a failed call would be `Error::Remote`.
-            Err(Error::NoServers | Error::Unavailable(_) | Error::Unsupported(_)) => Ok(None),
-            result => result.map(Some),
-        }
+        let listed = async {
+            match self.operate(operation, OperateOptions::default()).await {
+                // This agent has sent nothing. The error of a failed call would be `Error::Remote`.
+                Err(Error::NoServers | Error::Unavailable(_) | Error::Unsupported(_)) => Ok(None),
+                result => result.map(Some),
+            }
+        };
+        self.while_answering(pin!(listed)).await
     }
 }

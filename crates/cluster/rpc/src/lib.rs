@@ -3,6 +3,7 @@
 //! A [`Cluster`] is a handle around one object-safe trait, [`Backend`], that takes a closed set of requests; its typed methods wrap and unwrap them.
 //! A backend in the same process never serializes.
 //! This crate neither checks permissions nor elects leaders. [`RemoteBackend`] alone retries, and only requests that are safe to repeat.
+//! While no server answers, a handle that accepts old data answers from the agent's [`copies`].
 //!
 //! Below it are [`RpcClient`] and [`RpcHandler`], the two ends of a call to a certain member.
 //! [`Pool`] and [`Listener`] connect them over TCP, in the format of [`frame`] and `docs/internals/rpc.md`; the simulator puts its own [`Socket`]s below them.
@@ -11,6 +12,7 @@
 
 pub mod client_metrics;
 mod cluster;
+pub mod copies;
 mod datacenter_lists;
 mod selection;
 
@@ -48,6 +50,7 @@ mod limits;
 mod inbound;
 
 mod snapshots;
+mod token_hash;
 mod token_lookup;
 
 mod frame_io;
@@ -94,4 +97,5 @@ pub use server_name::{ServerNameCheck, ServerNameError};
 pub use stream::{Bodies, ByteSender, ByteStream, CheckedSender, StreamError, byte_stream};
 pub use streams::{Connect, Socket, serve_socket};
 pub use subscriptions::{CacheControl, List, Subscribed};
+pub use token_hash::TokenHash;
 pub use trace::handle_traced;

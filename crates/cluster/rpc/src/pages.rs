@@ -16,6 +16,9 @@ use crate::{Backend, ReadOptions, WithMeta};
 /// The pages of a list that are requested ahead, about 1 MiB. A list with no more is never streamed.
 const WINDOW: u32 = 16;
 
+/// The most pages of a list that is read whole because the agent keeps a copy of it, about 4 MiB.
+const COPIED_PAGES_MAX: u32 = 64;
+
 /// The pages that are decoded together.
 const PART_PAGES: usize = 4;
 
@@ -49,8 +52,9 @@ pub(crate) fn read_streaming(
     backend: &Arc<dyn Backend>,
     request: ReadRequest,
     options: ReadOptions,
+    is_copied: bool,
 ) -> impl Future<Output = Result<WithMeta<Received>, Error>> {
-    read(backend, request, options, WINDOW)
+    read(backend, request, options, if is_copied { COPIED_PAGES_MAX } else { WINDOW })
 }
 
 /// Collects a list of up to `pages_max` pages, and starts over if one fails.

@@ -361,6 +361,11 @@ impl Backend for RemoteBackend {
         self.servers().has_shortcuts()
     }
 
+    fn last_heard(&self) -> Option<Instant> {
+        let servers = self.servers().all().to_vec();
+        servers.iter().filter_map(|server| self.client.last_received(server)).max()
+    }
+
     fn read(
         &self,
         question: ReadRequest,

@@ -4,6 +4,7 @@
 //! its `state` and its requests. A read for which there is no subscription goes to the servers as it is.
 
 mod driver;
+mod following;
 mod reader;
 mod state;
 
@@ -20,8 +21,10 @@ use model::{Error, ReadResponse, Text};
 use tokio::task::AbortHandle;
 use tokio::time::Instant;
 
+pub(crate) use self::following::{Followed, Following};
 use self::reader::Reader;
 use self::state::Subscription;
+use crate::copies::{Copies, WeakCopies};
 use crate::{Backend, Consistency, Meta, ReadOptions};
 
 /// The most subscriptions of an agent.
@@ -45,10 +48,17 @@ pub struct CacheControl {
     pub stale_if_error: Duration,
 }
 
+impl CacheControl {
+    /// Returns the age from which no copy is accepted, whatever the servers do.
+    pub fn age_max(self) -> Option<Duration> {
+        self.max_age.map(|max_age| max_age.max(self.stale_if_error))
+    }
+}
+
 /// The rows of a list, which all its readers share.
 #[derive(Debug)]
 pub struct List {
-    query: ListQuery,
+    pub(crate) query: ListQuery,
     /// The rows.
     pub rows: Rows,
     /// What readers have made of the rows, such as their JSON.
@@ -72,8 +82,8 @@ pub struct Subscribed {
     pub list: Arc<List>,
     /// What a server has last said with it.
     pub meta: Meta,
-    /// For how long the agent has not been able to follow the list; `None` if a server was asked for this read.
-    pub age: Option<Duration>,
+    /// Whether no server was asked for this read, because the agent follows the list.
+    pub is_cached: bool,
 }
 
 #[derive(Clone, PartialEq, Eq, Hash)]
@@ -122,6 +132,8 @@ pub(crate) struct Subscriptions {
     /// Set by each request whose token doesn't exist.
     pub(crate) has_refused_token: AtomicBool,
     pub(crate) token_listener: OnceLock<TokenListener>,
+    /// Where the lists of reads that accept old data outlast an outage.
+    pub(crate) copies: OnceLock<WeakCopies>,
     backend: Arc<dyn Backend>,
     table: Mutex<Table>,
     /// The size of all lists, which the subscriptions keep up to date.
@@ -133,6 +145,7 @@ impl Subscriptions {
         Self {
             has_refused_token: AtomicBool::default(),
             token_listener: OnceLock::new(),
+            copies: OnceLock::new(),
             backend,
             table: Mutex::default(),
             bytes: Arc::default(),
@@ -143,21 +156,32 @@ impl Subscriptions {
         self.table.lock()
     }
 
+    pub(crate) fn copies(&self) -> Option<Copies> {
+        self.copies.get()?.upgrade()
+    }
+
     /// Reads a list from its subscription; `None` if the read has to go to the servers as it is.
     pub(crate) async fn read(
         self: &Arc<Self>,
         query: &ListQuery,
         options: &ReadOptions,
         cache: Option<CacheControl>,
+        is_copied: bool,
     ) -> Option<Result<Subscribed, Error>> {
-        self.subscribe(query, options, cache.is_some())?.read(options, cache).await
+        let copies = is_copied.then(|| self.copies()).flatten();
+        let is_kept_current = cache.is_some() || copies.as_ref().is_some_and(|it| it.follow(query));
+        let reader = self.subscribe(query, options, is_kept_current)?;
+        if let Some(copies) = copies {
+            reader.subscription.begin_copying(&copies);
+        }
+        reader.read(options, cache, is_kept_current).await
     }
 
     fn subscribe(
         self: &Arc<Self>,
         query: &ListQuery,
         options: &ReadOptions,
-        is_cached: bool,
+        is_kept_current: bool,
     ) -> Option<Reader> {
         let ReadOptions { token, datacenter, consistency, .. } = options.clone();
         let list = protocol::subscription::identify(query, options.subscribed_criteria(query));
@@ -166,7 +190,7 @@ impl Subscriptions {
         if let Some(slot) = table.slots.get(&key) {
             return Some(Reader::new(Arc::clone(&slot.subscription)));
         }
-        let is_wanted = is_cached || options.index > 0 || table.is_repeated(&key);
+        let is_wanted = is_kept_current || options.index > 0 || table.is_repeated(&key);
         if !is_wanted || !self.make_room(&mut table) {
             return None;
         }
@@ -211,10 +235,13 @@ impl Subscriptions {
         is_over
     }
 
-    /// Tells the listener that a token doesn't exist.
+    /// Tells the listener and the copies that a token doesn't exist.
     pub(crate) fn announce_unknown(&self, token: &Text, datacenter: &Text) {
         if let Some(listener) = self.token_listener.get() {
             listener(token, datacenter);
+        }
+        if let Some(copies) = self.copies() {
+            copies.forget_token(token, datacenter);
         }
     }
 

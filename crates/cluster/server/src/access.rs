@@ -7,9 +7,10 @@
 use std::sync::Arc;
 
 use acl::{DenialLog, legacy};
+use model::history::HistoryState;
 use model::{
-    Access, Error, Grant, Permissions, Policy, ResolvedToken, Resource, Text, TokenCheck,
-    TokenKind, Uuid,
+    Access, Error, Grant, Permissions, Policy, ResolvedToken, ResolvingServer, Resource, Text,
+    TokenCheck, TokenKind, Uuid,
 };
 use rpc::Hop;
 use scheduler::Priority;
@@ -165,8 +166,9 @@ impl Resolver {
         datacenter: &[u8],
     ) -> Result<ResolvedToken, Error> {
         let acl = &self.local.config.acl;
+        let server = self.describe_server();
         let without_token =
-            |grant| ResolvedToken { grant, ttl: acl.ttl, expires_in: None, accessor: None };
+            |grant| ResolvedToken { grant, ttl: acl.ttl, expires_in: None, accessor: None, server };
         if !acl.is_enabled() {
             return Ok(without_token(Grant::Disabled));
         }
@@ -186,7 +188,17 @@ impl Resolver {
             None => permissions.policy().cloned().map_or(Grant::Everything, Grant::Rules),
         };
         let accessor = self.accessor(&self.local.state.view(), token);
-        Ok(ResolvedToken { grant, ttl, expires_in, accessor })
+        Ok(ResolvedToken { grant, ttl, expires_in, accessor, server })
+    }
+
+    fn describe_server(&self) -> ResolvingServer {
+        let view = self.local.state.view();
+        ResolvingServer {
+            index: view.index(),
+            lacks_leader: !self.leadership.knows_leader(),
+            needs_list: self.local.config.acl.enable_key_list_policy,
+            purges: view.history().map(HistoryState::last_purges).unwrap_or_default(),
+        }
     }
 
     /// Compiles the rules of all tokens, which logs the invalid ones, and returns their number.
@@ -216,6 +228,7 @@ pub(crate) fn default_grant(local: &LocalServer) -> ResolvedToken {
         ttl: std::time::Duration::ZERO,
         expires_in: None,
         accessor: None,
+        server: ResolvingServer::default(),
     }
 }
 

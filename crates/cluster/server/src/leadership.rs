@@ -264,7 +264,7 @@ impl LeaderTracker {
             index: index.max(1),
             last_contact: age,
             known_leader: self.knows_leader(),
-            is_filtered: false,
+            ..Meta::default()
         }
     }
 

@@ -18,7 +18,7 @@ mod coordinate;
 mod criteria;
 mod external;
 mod health;
-pub(crate) mod key_path;
+mod key_path;
 mod kv;
 mod kv_replication;
 mod lookup;

@@ -57,8 +57,8 @@ pub struct Agent {
     pub uses_no_server: bool,
     /// Whether it is a client agent whose servers give their reports only to servers.
     pub gets_no_reports: bool,
-    /// The stale DNS answers that it gives in a present outage.
-    pub stale_dns: Option<StaleDns>,
+    /// The copies from which it answers without servers.
+    pub copies: Copies,
 }
 
 /// What would keep a new machine from joining. The default is nothing.
@@ -72,15 +72,34 @@ pub struct Joining {
     pub unreachable_from: Option<String>,
 }
 
-/// The DNS answers that an agent has given from old data.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct StaleDns {
-    /// Their number.
-    pub answers: u64,
-    /// The time since the first.
+/// The copies of an agent. The default is that of a healthy day.
+#[derive(Debug, Clone, Default)]
+pub struct Copies {
+    /// The number of reads that DNS has answered from old data in a present outage.
+    pub dns_answers: u64,
+    /// The same for HTTP.
+    pub http_answers: u64,
+    /// The time since the first of them.
     pub since: Duration,
     /// The greatest age of their data.
     pub oldest: Duration,
+    /// The folders of `offline.key_prefixes` that it doesn't follow.
+    pub unfollowed: Vec<(String, FolderCause)>,
+}
+
+/// Why an agent doesn't follow a folder.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum FolderCause {
+    /// Its `acl.down_policy` is `deny`.
+    Off,
+    /// It has no token that may read there.
+    NoToken,
+    /// Its folders would exceed so many bytes.
+    TooLarge(usize),
+    /// The servers keep no subscription for it.
+    Declined,
+    /// They refuse the listing with this error.
+    Refused(String),
 }
 
 /// The servers' verdict on backups.

@@ -3,6 +3,7 @@
 mod backup;
 mod capacity;
 mod comparison;
+mod copies;
 mod datacenters;
 mod dns;
 mod hashicorp;
@@ -46,7 +47,7 @@ pub fn diagnose_agent(facts: &Agent) -> Vec<Finding> {
     findings.extend(servers::availability(facts));
     findings.extend(votes::check(facts));
     findings.extend(facts.security.is_dns_token_unknown.then(dns::unknown_token));
-    findings.extend(facts.stale_dns.as_ref().map(dns::check));
+    findings.extend(copies::check(&facts.copies));
     findings.extend(servers::logs(facts));
     findings.extend(comparison::check(&facts.states));
     findings.extend(history::check(facts));

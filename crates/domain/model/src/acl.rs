@@ -184,6 +184,46 @@ pub struct ResolvedToken {
     /// The token's accessor, by which the log names it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub accessor: Option<uuid::Uuid>,
+    /// What the server says of itself.
+    #[serde(default, skip_serializing_if = "crate::is_default")]
+    pub server: ResolvingServer,
+}
+
+/// What an agent must know of the server that has resolved a token, in order to keep its rules for an outage.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ResolvingServer {
+    /// The index of its state.
+    #[serde(rename = "1")]
+    pub index: Index,
+    /// Whether it has no leader, so that its rules may be old.
+    #[serde(rename = "2", skip_serializing_if = "crate::is_default")]
+    pub lacks_leader: bool,
+    /// Whether a listing of keys needs `list` access to its prefix.
+    #[serde(rename = "3", skip_serializing_if = "crate::is_default")]
+    pub needs_list: bool,
+    /// Its last purges.
+    #[serde(rename = "4", skip_serializing_if = "crate::is_default")]
+    pub purges: LastPurges,
+}
+
+/// The indexes of the last purges of history, by what they concern; 0 for none.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct LastPurges {
+    /// Of keys.
+    #[serde(rename = "1")]
+    pub keys: Index,
+    /// Of nodes, services, checks or prepared queries.
+    #[serde(rename = "2")]
+    pub catalog: Index,
+}
+
+impl LastPurges {
+    /// Returns the later one of each kind.
+    #[must_use]
+    pub fn later(self, other: Self) -> Self {
+        Self { keys: self.keys.max(other.keys), catalog: self.catalog.max(other.catalog) }
+    }
 }
 
 impl ResolvedToken {

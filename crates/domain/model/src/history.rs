@@ -178,4 +178,14 @@ impl HistoryState {
     pub fn end(&self) -> Cursor {
         Cursor::after(self.timeline.id, self.last)
     }
+
+    /// Returns the indexes of the last purges. One that is forgotten may have been of any kind.
+    pub fn last_purges(&self) -> crate::LastPurges {
+        let last = |kinds: &[Kind]| {
+            let purge = self.purges.iter().rfind(|purge| kinds.contains(&purge.kind));
+            purge.map_or(self.forgotten_purge, |purge| purge.index)
+        };
+        let catalog = last(&[Kind::Node, Kind::Service, Kind::Check, Kind::Query]);
+        crate::LastPurges { keys: last(&[Kind::Kv]), catalog }
+    }
 }

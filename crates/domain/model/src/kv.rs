@@ -2,6 +2,7 @@
 
 pub(crate) mod listing;
 pub(crate) mod page;
+pub(crate) mod path;
 pub(crate) mod replication;
 pub(crate) mod txn;
 pub(crate) mod usage;

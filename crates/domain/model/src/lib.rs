@@ -65,8 +65,8 @@ pub use acl::token::{
     TokenSelf,
 };
 pub use acl::{
-    ANONYMOUS, AclInfo, AclList, AclToken, DefaultPolicy, DownPolicy, Grant, ResolvedToken,
-    TokenCheck, TokenId, TokenKind,
+    ANONYMOUS, AclInfo, AclList, AclToken, DefaultPolicy, DownPolicy, Grant, LastPurges,
+    ResolvedToken, ResolvingServer, TokenCheck, TokenId, TokenKind,
 };
 pub use cached_json::CachedJson;
 pub use capacity::StateSize;
@@ -118,6 +118,7 @@ pub use error::{Error, Lacks, OlderServer};
 pub use event::{EVENT_VERSION, EventFilters, NewEvent, UserEvent};
 pub use kv::listing::{parent_folder, truncate_at_separator};
 pub use kv::page::{KvListPage, KvListed, KvRowForm, KvRows};
+pub use kv::path::clean_path;
 pub use kv::replication::{
     KvBatch, KvChanges, KvCursor, KvHistory, KvPage, KvPass, KvReplicationOp, KvReplicationState,
     KvReplicationStatus, KvSource,

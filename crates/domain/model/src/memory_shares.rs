@@ -27,8 +27,8 @@ pub enum Buffer {
     HeldLists,
     /// The JSON of service instances.
     CachedJson,
-    /// The copies of DNS answers.
-    DnsCopies,
+    /// The copies from which the agent answers without servers.
+    Copies,
     /// The services and checks that are registered at this agent.
     Registrations,
 }
@@ -46,7 +46,7 @@ impl Buffer {
             Self::Feeds => (15, 256 * MIB),
             Self::HeldLists => (20, 64 * MIB),
             Self::CachedJson => (15, u64::MAX),
-            Self::DnsCopies => (5, 64 * MIB),
+            Self::Copies => (5, 64 * MIB),
             Self::Registrations => (25, u64::MAX),
         }
     }
@@ -89,7 +89,7 @@ mod tests {
     use super::*;
 
     const OF_ALL_AGENTS: [Buffer; 5] =
-        [CachedJson, HttpBodies, Http2Streams, DnsCopies, Registrations];
+        [CachedJson, HttpBodies, Http2Streams, Copies, Registrations];
     const OF_SERVERS: [Buffer; 5] = [MemberRequests, CompiledRules, JournalQueue, Feeds, HeldLists];
 
     fn sum(shares: MemoryShares, buffers: &[Buffer]) -> u64 {

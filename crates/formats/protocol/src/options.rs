@@ -120,6 +120,9 @@ pub struct Meta {
     /// Whether ACLs may have removed results from a list.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_filtered: bool,
+    /// Whether this agent has made the response from old data, such as its copy.
+    #[serde(skip)]
+    pub is_old: bool,
 }
 
 /// Options of an operation.

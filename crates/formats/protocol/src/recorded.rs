@@ -600,6 +600,7 @@ fn operated() -> Vec<OperationResponse> {
         }]),
         OperationResponse::Policy(Box::new(ResolvedToken {
             accessor: None,
+            server: model::ResolvingServer::default(),
             grant: Grant::Rules(Policy::new(rules, Access::Deny)),
             expires_in: None,
             ttl: Duration::from_secs(30),
@@ -723,7 +724,7 @@ fn envelopes() -> Messages {
         index: 43,
         last_contact: Duration::from_millis(44),
         known_leader: true,
-        is_filtered: false,
+        ..Meta::default()
     };
     let kv = KvGet { key: "a".into() };
     let requests = [

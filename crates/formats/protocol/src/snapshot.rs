@@ -59,14 +59,14 @@ pub struct Saved {
 impl Saved {
     /// Creates the response.
     pub fn new(meta: Meta, history: Option<SnapshotHistory>) -> Self {
-        let Meta { index, last_contact, known_leader, is_filtered: _ } = meta;
+        let Meta { index, last_contact, known_leader, is_filtered: _, is_old: _ } = meta;
         Self { index, last_contact, known_leader, history }
     }
 
     /// Returns the arguments of [`Self::new`].
     pub fn into_parts(self) -> (Meta, Option<SnapshotHistory>) {
         let Self { index, last_contact, known_leader, history } = self;
-        (Meta { index, last_contact, known_leader, is_filtered: false }, history)
+        (Meta { index, last_contact, known_leader, ..Meta::default() }, history)
     }
 }
 

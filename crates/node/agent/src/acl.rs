@@ -5,16 +5,19 @@
 //! response for its TTL, and applies `acl_down_policy` while they are unreachable. Requests that
 //! are forwarded to the servers are authorized there.
 //!
-//! `outage.rs` decides what goes on without servers, from the `records.rs` that `recorder.rs` keeps.
+//! `known.rs` is that cache. It outlasts a restart in `records.rs`, which `recorder.rs` keeps up to date, and `outage.rs` answers
+//! from it without servers.
 
+mod earlier;
 pub mod followed;
+mod known;
 mod outage;
 mod recorder;
 mod records;
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::path::PathBuf;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
@@ -24,21 +27,15 @@ use acl::{DenialLog, Refusal, RefusalLog};
 use locks::{Mutex, MutexGuard};
 use model::{
     Access, CatalogNode, DownPolicy, Error, Grant, Permissions, Policy, ResolvedToken, Resource,
-    Text, Uuid,
+    Text,
 };
-use rand::rngs::StdRng;
-use rand::{RngExt, SeedableRng};
-use ring::hmac;
-use rpc::{Cluster, ReadOptions};
+use rpc::{Cluster, ReadOptions, TokenHash};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use self::records::{Folder, Name, Record};
+use self::known::{Cache, KnownToken};
+use self::records::Folder;
 use crate::SharedToken;
-use crate::local::Subject;
-
-/// The number of cached tokens. The least recently used one is evicted.
-const TOKENS_MAX: usize = 1024;
 
 /// How long the servers are not asked again after they responded that ACLs are disabled, as in
 /// Consul 0.7.1.
@@ -50,9 +47,6 @@ const EXTENDED_TTL: Duration = Duration::from_secs(10);
 
 /// The upper limit of the TTL that a server sets.
 const TTL_MAX: Duration = Duration::from_secs(24 * 60 * 60);
-
-/// The shortest interval between two warnings that no server can be reached.
-const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The result of the authorization of a request.
 #[derive(Debug, Clone)]
@@ -106,8 +100,6 @@ pub struct Config {
     pub data_dir: Option<PathBuf>,
     /// Bounds the rules of the cached tokens.
     pub memory: model::MemoryShares,
-    /// Seeds the random generator.
-    pub seed: u64,
 }
 
 /// Omits the token.
@@ -145,9 +137,6 @@ type Announcements = Arc<dyn Fn() -> ServerAcls + Send + Sync>;
 struct Inner {
     cluster: Cluster,
     node: Text,
-    /// Keys the hashes by which tokens are cached and compared. So neither memory dumps nor timing
-    /// reveal a token.
-    key: hmac::Key,
     master_token: SharedToken,
     master_permissions: Permissions,
     down_policy: DownPolicy,
@@ -160,12 +149,6 @@ struct Inner {
     folder: Option<Folder>,
     /// Notified when a record is to be saved.
     records_changed: Notify,
-    /// Notified when the servers have said something about a token that its record lacks.
-    verdict_changed: Notify,
-    /// Whether DNS's token is not known to be valid.
-    is_dns_token_in_doubt: AtomicBool,
-    /// Notified when the servers have accepted it all the same.
-    dns_token_accepted: Notify,
 }
 
 /// The outcome of a question about a token.
@@ -176,47 +159,6 @@ enum Answer {
     Missing(Error),
 }
 
-/// The keyed hash of a token.
-type TokenDigest = Vec<u8>;
-
-#[derive(Default)]
-struct Cache {
-    tokens: BTreeMap<TokenDigest, CachedToken>,
-    /// The most memory that the rules of the other tokens take beside a new one.
-    bytes_max: usize,
-    /// Counts accesses, to find the least recently used token.
-    uses: u64,
-    /// How long ACLs are known to be disabled.
-    disabled_until: Option<Instant>,
-    warned_at: Option<Instant>,
-    /// What outlasts a restart. An entry of `tokens` is newer.
-    records: BTreeMap<Name, Record>,
-    /// The records that differ from their files.
-    unsaved: BTreeSet<Name>,
-    /// The tokens about which a heartbeat has asked, and that lack an answer yet.
-    asked: BTreeSet<TokenDigest>,
-    /// How long heartbeats don't wait for such answers, because one was late.
-    silent_until: Option<Instant>,
-}
-
-/// The permissions of a token, as resolved by the servers.
-struct CachedToken {
-    accessor: Option<Uuid>,
-    permissions: Permissions,
-    expires: Instant,
-    /// When the token itself expires, or when the agent has heard of its end. No outage extends this.
-    valid_until: Option<Instant>,
-    last_used: u64,
-    /// The memory of its rules.
-    bytes: usize,
-}
-
-impl CachedToken {
-    fn is_valid(&self, now: Instant) -> bool {
-        self.valid_until.is_none_or(|until| now < until)
-    }
-}
-
 impl AclResolver {
     /// A resolver that allows every request, for agents without `acl_enforce_version_8`.
     pub fn unenforced() -> Self {
@@ -225,33 +167,26 @@ impl AclResolver {
 
     /// A resolver that enforces the permissions that the servers grant to a token.
     pub fn enforced(config: Config, cluster: Cluster) -> Self {
-        let mut rng = StdRng::seed_from_u64(config.seed);
-        let secret: [u8; 32] = rng.random();
-        let key = hmac::Key::new(hmac::HMAC_SHA256, &secret);
         let folder = config.data_dir.as_deref().map(Folder::within);
-        let records = folder.as_ref().map(Folder::load).unwrap_or_default();
-        let bytes_max = config.memory.bytes(model::Buffer::CompiledRules);
+        let mut cache = Cache::new(config.memory.bytes(model::Buffer::CompiledRules));
+        cache.restore(folder.as_ref().map(|folder| folder.load(&config.node)).unwrap_or_default());
         let inner = Inner {
             cluster,
             node: config.node.clone(),
-            key,
             master_token: config.agent_master_token,
             master_permissions: master_permissions(config.node),
             down_policy: config.down_policy,
             allows_by_default: AtomicBool::new(false),
-            cache: Mutex::new(Cache { records, bytes_max, ..Cache::default() }),
+            cache: Mutex::new(cache),
             denial_log: DenialLog::default(),
             refusal_log: RefusalLog::default(),
             folder,
             records_changed: Notify::new(),
-            verdict_changed: Notify::new(),
-            is_dns_token_in_doubt: AtomicBool::new(false),
-            dns_token_accepted: Notify::new(),
         };
         Self { inner: Some(Arc::new(inner)), is_enforced: true, announced: None }
     }
 
-    /// Allows every request, but still follows DNS's token, which the servers check.
+    /// Allows every request, but still learns the rules of the tokens that read copies.
     #[must_use]
     pub fn without_enforcement(self) -> Self {
         Self { is_enforced: false, ..self }
@@ -303,17 +238,17 @@ impl AclResolver {
         let Some(inner) = self.enforcing() else {
             return Ok(Authorization::Unenforced);
         };
-        let digest = inner.digest(token);
-        match inner.cached(&digest) {
+        let hash = TokenHash::of(token);
+        match inner.cached(hash) {
             Some(authorization) => Ok(authorization),
-            None => inner.look_up(token, &digest).await,
+            None => inner.look_up(token, hash).await,
         }
     }
 
     /// Logs a request that the agent has denied, with the accessor that the servers have named for its token.
     pub fn log_denial(&self, request: &str, token: &Text, machine: &str, reason: &str) {
         let Some(inner) = &self.inner else { return };
-        let accessor = inner.accessor(&inner.digest(token));
+        let accessor = inner.cache().get(TokenHash::of(token)).and_then(|known| known.accessor);
         inner.refusal_log.write(Refusal { request, accessor, machine, reason });
     }
 }
@@ -362,60 +297,62 @@ impl Inner {
         Authorization::Enforced(self.denial_log.observe(permissions))
     }
 
-    fn digest(&self, token: &Text) -> TokenDigest {
-        hmac::sign(&self.key, token).as_ref().to_vec()
-    }
-
-    fn accessor(&self, digest: &TokenDigest) -> Option<Uuid> {
-        self.cache().tokens.get(digest)?.accessor
-    }
-
     /// Returns the authorization if it is known without a request to the servers.
-    fn cached(&self, digest: &TokenDigest) -> Option<Authorization> {
-        let found = self.find(digest);
+    fn cached(&self, hash: TokenHash) -> Option<Authorization> {
+        let found = self.find(hash);
         found.inspect(|_| metrics::counter!("consul.acl.token.cache_hit").increment(1))
     }
 
-    fn find(&self, digest: &TokenDigest) -> Option<Authorization> {
+    fn find(&self, hash: TokenHash) -> Option<Authorization> {
         let now = Instant::now();
-        let mut cache = self.cache();
-        if cache.disabled_until.is_some_and(|until| now < until) {
+        if self.cache().disabled_until.is_some_and(|until| now < until) {
             return Some(Authorization::Unenforced);
         }
         let master = self.master_token.get();
-        if !master.is_empty() && hmac::verify(&self.key, &master, digest).is_ok() {
+        if !master.is_empty() && TokenHash::of(&master) == hash {
             return Some(Authorization::Enforced(self.master_permissions.clone()));
         }
-        cache.uses += 1;
-        let used = cache.uses;
-        let known = cache.tokens.get_mut(digest)?;
-        known.last_used = used;
-        (now < known.expires && known.is_valid(now))
-            .then(|| self.for_request(known.permissions.clone()))
+        let known = self.recall(hash)?;
+        (now < known.expires && known.is_valid(now)).then(|| self.for_request(known.permissions))
+    }
+
+    /// Returns what is known of a token, and notes its use.
+    fn recall(&self, hash: TokenHash) -> Option<KnownToken> {
+        self.change(|cache| cache.touch(hash).cloned())
+    }
+
+    /// Changes the cache, and has the records follow.
+    fn change<T>(&self, change: impl FnOnce(&mut Cache) -> T) -> T {
+        let mut cache = self.cache();
+        let result = change(&mut cache);
+        if !cache.unsaved.is_empty() {
+            self.records_changed.notify_one();
+        }
+        result
     }
 
     /// Asks the servers, and applies the down policy if none answers.
-    async fn look_up(&self, token: &Text, digest: &TokenDigest) -> Result<Authorization, Error> {
-        match self.ask(token, digest).await {
+    async fn look_up(&self, token: &Text, hash: TokenHash) -> Result<Authorization, Error> {
+        match self.ask(token, hash).await {
             Answer::Definite(result) => result,
-            Answer::Missing(error) => self.fallback(token, digest, &error),
+            Answer::Missing(error) => self.fallback(hash, &error),
         }
     }
 
     /// Asks the servers, and caches their answer.
-    async fn ask(&self, token: &Text, digest: &TokenDigest) -> Answer {
+    async fn ask(&self, token: &Text, hash: TokenHash) -> Answer {
         metrics::counter!("consul.acl.token.cache_miss").increment(1);
-        let (name, asked) = (Name::of(token), Instant::now());
-        let resolved = Box::pin(self.fetch(token, digest, &name)).await;
-        let result = resolved.and_then(|it| self.store(digest, &name, it, asked));
+        let asked = Instant::now();
+        let resolved = Box::pin(self.fetch(token, hash)).await;
+        let result = resolved.and_then(|resolved| self.store(hash, resolved, asked));
         match &result {
             Ok(_) => {}
             Err(error) if !is_definite(error) => return Answer::Missing(error.clone()),
-            Err(error) if *error.kind() == Error::AclNotFound => self.end(token),
-            Err(error) => {
-                let (mut cache, now) = (self.cache(), Instant::now());
-                if cache.tokens.get(digest).is_some_and(|known| known.is_valid(now)) {
-                    cache.tokens.remove(digest);
+            Err(error) if *error.kind() == Error::AclNotFound => self.end(hash),
+            Err(error) => self.change(|cache| {
+                let now = Instant::now();
+                if cache.get(hash).is_some_and(|known| known.is_valid(now)) {
+                    cache.remove(hash);
                 }
                 // Servers deny a lookup if they can't reach the ACL datacenter.
                 if let Error::PermissionDeniedBecause(reason) = error.kind()
@@ -423,24 +360,25 @@ impl Inner {
                 {
                     tracing::warn!("cannot resolve an ACL token: {reason}");
                 }
-            }
+            }),
         }
         self.cache().silent_until = None;
         Answer::Definite(result)
     }
 
-    /// Returns what the servers grant a token.
+    /// Returns what the servers grant a token. One whose rules would stand in for their answer doesn't wait for silent servers.
     ///
     /// Any server answers that, also one that has missed a revocation. So a token that has ended counts again only after the
     /// leader has accepted a read with it.
-    async fn fetch(
-        &self,
-        token: &Text,
-        digest: &TokenDigest,
-        name: &Name,
-    ) -> Result<ResolvedToken, Error> {
-        let resolved = self.cluster.resolve_token(token.clone()).await?;
-        if resolved.grant != Grant::Unknown && self.cache().has_ended(digest, name) {
+    async fn fetch(&self, token: &Text, hash: TokenHash) -> Result<ResolvedToken, Error> {
+        let is_known = self.cache().get(hash).is_some();
+        let resolve = pin!(self.cluster.resolve_token(token.clone()));
+        let resolved = if is_known && self.down_policy == DownPolicy::ExtendCache {
+            self.cluster.unless_silent(resolve).await?
+        } else {
+            resolve.await?
+        };
+        if resolved.grant != Grant::Unknown && self.cache().has_ended(hash) {
             let options = ReadOptions { token: token.clone(), ..ReadOptions::default() };
             let read = self.cluster.read(CatalogNode { node: self.node.clone() }, options).await;
             if let Err(error) = read
@@ -455,61 +393,36 @@ impl Inner {
     /// Caches the response to a question that was sent at `asked`, and converts it to an authorization.
     fn store(
         &self,
-        digest: &TokenDigest,
-        name: &Name,
-        resolved: ResolvedToken,
+        hash: TokenHash,
+        mut resolved: ResolvedToken,
         asked: Instant,
     ) -> Result<Authorization, Error> {
-        let now = Instant::now();
-        let mut cache = self.cache();
-        if resolved.grant == Grant::Disabled {
-            cache.disabled_until = Some(now + DISABLED_TTL);
-            cache.tokens.clear();
+        let (now, server) = (Instant::now(), resolved.server);
+        let is_disabled = resolved.grant == Grant::Disabled;
+        resolved.ttl = if is_disabled { DISABLED_TTL } else { resolved.ttl.min(TTL_MAX) };
+        let known = self.change(|cache| {
+            cache.purges = Some(cache.purges.unwrap_or_default().later(server.purges));
+            let known = KnownToken::new(resolved, now)?;
+            // The token may have ended while the response was on its way.
+            if cache.get(hash).is_some_and(|it| it.is_valid(asked) && !it.is_valid(now)) {
+                return Err(Error::AclNotFound);
+            }
+            cache.set_disabled(is_disabled.then(|| now + DISABLED_TTL));
+            Ok(cache.learn(hash, known, server.lacks_leader))
+        })?;
+        if is_disabled {
             return Ok(Authorization::Unenforced);
         }
-        cache.disabled_until = None;
-        let permissions = resolved.grant.permissions(true)?;
-        if permissions.denies_by_default() {
+        if known.permissions.denies_by_default() {
             self.allows_by_default.store(false, Relaxed);
         }
-        // The token may have ended while the response was on its way.
-        let earlier = cache.tokens.get(digest);
-        if earlier.is_some_and(|known| known.is_valid(asked) && !known.is_valid(now)) {
-            return Err(Error::AclNotFound);
-        }
-        let is_lost = |subject: &Subject| {
-            let (resource, name) = subject.resource(&self.node);
-            !permissions.allows(resource, name, Access::Write)
-        };
-        let is_outdated = cache.records.get(name).is_some_and(|record| match record {
-            Record::Valid { subjects, .. } => subjects.iter().any(is_lost),
-            Record::Ended => true,
-        });
-        if is_outdated {
-            self.verdict_changed.notify_one();
-        }
-        let known = CachedToken {
-            accessor: resolved.accessor,
-            permissions: permissions.clone(),
-            expires: now + resolved.ttl.min(TTL_MAX),
-            valid_until: resolved.expires_in.and_then(|rest| now.checked_add(rest)),
-            last_used: cache.uses,
-            bytes: permissions.memory_bytes(),
-        };
-        cache.insert(digest.clone(), known);
-        Ok(self.for_request(permissions))
+        Ok(self.for_request(known.permissions))
     }
 
     /// Applies the down policy while the servers are unreachable.
-    fn fallback(
-        &self,
-        token: &Text,
-        digest: &TokenDigest,
-        error: &Error,
-    ) -> Result<Authorization, Error> {
-        let (name, now) = (Name::of(token), Instant::now());
-        let mut cache = self.cache();
-        if cache.has_ended(digest, &name) {
+    fn fallback(&self, hash: TokenHash, error: &Error) -> Result<Authorization, Error> {
+        let (mut cache, now) = (self.cache(), Instant::now());
+        if cache.has_ended(hash) {
             return Err(Error::AclNotFound);
         }
         if cache.is_warning_due(now) {
@@ -528,10 +441,10 @@ impl Inner {
         Ok(match self.down_policy {
             DownPolicy::Allow => uniform_authorization(Access::Write),
             DownPolicy::Deny => uniform_authorization(Access::Deny),
-            DownPolicy::ExtendCache => match cache.tokens.get_mut(digest) {
+            DownPolicy::ExtendCache => match cache.touch(hash) {
                 Some(known) => {
                     // Otherwise each request would wait for the servers' timeout again.
-                    known.expires = now + EXTENDED_TTL;
+                    (known.expires, known.is_extended) = (now + EXTENDED_TTL, true);
                     self.for_request(known.permissions.clone())
                 }
                 None if self.allows_by_default.load(Relaxed) => {
@@ -540,31 +453,6 @@ impl Inner {
                 None => uniform_authorization(Access::Deny),
             },
         })
-    }
-}
-
-impl Cache {
-    /// Returns true at most once per [`WARNING_INTERVAL`].
-    fn is_warning_due(&mut self, now: Instant) -> bool {
-        let is_due = self.warned_at.is_none_or(|at| now >= at + WARNING_INTERVAL);
-        if is_due {
-            self.warned_at = Some(now);
-        }
-        is_due
-    }
-
-    fn insert(&mut self, digest: TokenDigest, known: CachedToken) {
-        self.tokens.remove(&digest);
-        let mut used_bytes: usize = self.tokens.values().map(|other| other.bytes).sum();
-        while (self.tokens.len() >= TOKENS_MAX || used_bytes > self.bytes_max)
-            && let Some((oldest, other)) =
-                self.tokens.iter().min_by_key(|(_, other)| other.last_used)
-        {
-            used_bytes -= other.bytes;
-            let oldest = oldest.clone();
-            self.tokens.remove(&oldest);
-        }
-        self.tokens.insert(digest, known);
     }
 }
 

@@ -29,13 +29,13 @@ mod files;
 mod lookup;
 #[cfg(test)]
 pub(crate) mod mock_servers;
-mod registrants;
 mod rejections;
 mod results;
 mod schedule;
 mod served;
 mod silence;
 mod state;
+mod subjects;
 mod superseded;
 mod sync;
 mod task;
@@ -43,9 +43,8 @@ mod unregistered;
 
 pub(crate) use files::fuzz as fuzz_files;
 pub use lookup::ServiceHealth;
-pub use registrants::Registrant;
-pub(crate) use registrants::Subject;
 pub use rejections::Rejection;
+pub use subjects::Subject;
 pub use task::LocalStateTask;
 pub use unregistered::{Registrations, ServiceSync, TokenSetting, Unregistered};
 
@@ -212,7 +211,7 @@ struct Shared {
     /// Notified when one of the agent's tokens was replaced.
     tokens_changed: Notify,
     /// Notified when the tokens of the registrations may have changed.
-    registrants_changed: Notify,
+    registrations_changed: Notify,
 }
 
 impl Shared {
@@ -269,7 +268,7 @@ impl LocalState {
             departure_refuted: Notify::new(),
             changed: Notify::new(),
             tokens_changed: Notify::new(),
-            registrants_changed: Notify::new(),
+            registrations_changed: Notify::new(),
         });
         let task = LocalStateTask::new(config, receiver, Arc::clone(&shared));
         let authorization = Authorization::Unenforced;
@@ -460,7 +459,7 @@ impl LocalState {
     /// soon.
     pub fn servers_changed(&self) {
         self.shared.servers_changed.notify_one();
-        self.shared.registrants_changed.notify_one();
+        self.shared.registrations_changed.notify_one();
     }
 
     /// Signals a restore, a rebuild or a recovery, so that the catalog is compared within seconds.
@@ -476,7 +475,7 @@ impl LocalState {
     /// Starts a full comparison with the catalog, which retries what the former tokens were denied.
     pub fn tokens_changed(&self) {
         self.shared.tokens_changed.notify_one();
-        self.shared.registrants_changed.notify_one();
+        self.shared.registrations_changed.notify_one();
     }
 
     async fn request(&self, change: Change) -> Result<(), LocalError> {

@@ -170,7 +170,21 @@ pub(crate) fn json_body(body: ResponseBody) -> Response {
 pub(crate) fn with_meta(mut response: Response, meta: &Meta) -> Response {
     response.set_header("X-Consul-Index", meta.index);
     set_contact_headers(&mut response, meta);
+    if meta.is_old {
+        mark_copy(&mut response, meta);
+    }
     mark_filtered(response, meta.is_filtered)
+}
+
+/// Corrects the headers that say where a response comes from, if it has them.
+fn mark_copy(response: &mut Response, meta: &Meta) {
+    if response.header("X-Consul-Effective-Consistency").is_some() {
+        response.set_header("X-Consul-Effective-Consistency", "stale");
+    }
+    if response.header("X-Cache").is_some() {
+        response.set_header("X-Cache", "HIT");
+        response.set_header("Age", meta.last_contact.as_secs());
+    }
 }
 
 /// Adds the header `X-Consul-Results-Filtered-By-ACLs` if ACLs may have removed results.

@@ -1,7 +1,7 @@
 //! The DNS interface of the catalog.
 //!
 //! A question about the domain is answered from a read through [`rpc::Cluster`], which equal questions of one burst share. The servers decide which instances are healthy enough to be returned.
-//! While no server answers, which `contact.rs` notices, the last answers are served from [`Copies`].
+//! While no server answers, that read gets the agent's [copies](rpc::copies), and the answer is marked as stale.
 //! Questions about other names are forwarded to the recursors.
 //!
 //! Start with [`Listener`] and its [`Config`], then follow a request: `server.rs` receives it, `message.rs` decodes it, `lookup.rs` parses the name, `resolver.rs` reads from the catalog, `answer.rs` builds the records, and `message.rs` encodes them.
@@ -9,8 +9,6 @@
 
 mod answer;
 mod config;
-mod contact;
-mod copies;
 mod datagrams;
 mod found;
 mod lookup;
@@ -24,8 +22,7 @@ mod timings;
 mod zone;
 
 pub use config::{Config, SoaTimes};
-pub use copies::{Copies, CopiesFile, Host, StaleAnswers};
-pub use server::{Listener, Responder};
+pub use server::{Listener, Responder, TokenSource};
 
 /// Entry points for the fuzz targets only.
 #[doc(hidden)]
@@ -54,11 +51,6 @@ pub mod fuzzing {
                 Decoded::Request(again) if again.question == request.question
             );
         }
-    }
-
-    /// Decodes a file of copies, and answers from it.
-    pub fn read_copies(bytes: &[u8]) {
-        crate::copies::fuzz(bytes);
     }
 
     /// Parses a name and what it asks for.

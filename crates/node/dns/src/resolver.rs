@@ -3,12 +3,11 @@
 mod batches;
 mod find;
 mod reads;
-mod stale;
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
 use futures::FutureExt;
 use futures::future::{BoxFuture, join, join_all};
@@ -16,13 +15,12 @@ use gocompat::GoDuration;
 use metrics::Counter;
 use model::{DualStack, Error, QuerySource, ServiceEndpoints, ServiceLookup, Text};
 use rpc::Cluster;
+use rpc::copies::{Accepted, Interface};
 
 use self::batches::Batches;
 use self::reads::{REMOTE_TIMEOUT, Scope};
-use self::stale::Outcome;
 use crate::Config;
 use crate::answer::{self, AnswerSource, CnameChains, Query};
-use crate::copies::{self, Copies};
 use crate::found::Found;
 use crate::lookup::{self, Lookup};
 use crate::message::{
@@ -32,7 +30,7 @@ use crate::message::{
 use crate::name::Name;
 use crate::node_cache::NodeCache;
 use crate::recurse::{self, Recursors};
-use crate::server::Transport;
+use crate::server::{TokenSource, Transport};
 use crate::timings::Timings;
 use crate::zone::{UdpLimit, Zone};
 
@@ -60,16 +58,14 @@ const ZONE_TRANSFERS: [RecordType; 2] = [RecordType::Other(251), RecordType::Oth
 const SERVER_SERVICE: &str = "consul";
 
 /// Answers DNS requests.
-#[derive(Debug)]
 pub(crate) struct Resolver {
     zone: Zone,
     /// The zone of `alt_domain`.
     alt_zone: Option<Zone>,
     a_record_limit: usize,
+    /// It enforces `max_stale`, and with `allow_stale` it accepts the agent's copies.
     cluster: Cluster,
-    copies: Copies,
-    /// The age at which copies end; `None` if none are kept.
-    copy_age_max: Option<Duration>,
+    token: TokenSource,
     /// The empty text, which stands for the agent's datacenter in reads.
     local_datacenter: Text,
     /// The origin from which prepared queries sort by distance if they are near this agent.
@@ -80,7 +76,6 @@ pub(crate) struct Resolver {
     allow_stale: bool,
     /// What it accepts from the agent's subscriptions, if it uses them.
     cache: Option<rpc::CacheControl>,
-    max_stale: Duration,
     recursors: Recursors,
     node_cache: NodeCache,
     batches: Batches,
@@ -95,6 +90,13 @@ pub(crate) struct Resolver {
     outage_warned: locks::Mutex<Option<tokio::time::Instant>>,
 }
 
+/// Leaves out the token.
+impl std::fmt::Debug for Resolver {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Resolver").field("zone", &self.zone).finish_non_exhaustive()
+    }
+}
+
 /// The limits that all lookups of a request share.
 struct RecursionLimits {
     /// The number of host names that may still be resolved.
@@ -106,7 +108,12 @@ struct RecursionLimits {
 }
 
 impl Resolver {
-    pub(crate) fn new(config: Config, cluster: Cluster, copies: Copies) -> Self {
+    pub(crate) fn new(config: Config, cluster: &Cluster, token: TokenSource) -> Self {
+        let mut cluster = cluster.with_max_stale(config.max_stale);
+        if config.allow_stale {
+            let accepted = Accepted { interface: Interface::Dns, age_max: config.max_stale };
+            cluster = cluster.accepting_copies(accepted);
+        }
         let zone = Zone::new(&config);
         let node = config.node.to_str_lossy();
         Self {
@@ -129,7 +136,6 @@ impl Resolver {
             cache: config
                 .use_cache
                 .then(|| rpc::CacheControl { max_age: config.cache_max_age, ..Default::default() }),
-            max_stale: config.max_stale,
             encode_options: EncodeOptions {
                 recursion_available: !config.recursors.is_empty(),
                 compression: !config.disable_compression,
@@ -138,7 +144,6 @@ impl Resolver {
             timings: Timings::new(&node),
             token_warned: locks::Mutex::default(),
             outage_warned: locks::Mutex::default(),
-            copy_age_max: copies::age_max(&config),
             stale_queries: metrics::counter!("consul.dns.stale_queries"),
             recursors: Recursors::new(
                 config.recursors,
@@ -147,7 +152,7 @@ impl Resolver {
             ),
             node_cache: NodeCache::default(),
             batches: Batches::default(),
-            copies,
+            token,
         }
     }
 
@@ -312,9 +317,9 @@ impl Resolver {
         let zone = self.zone_of(query.name);
         Ok(match &lookup {
             Lookup::Apex => match query.record_type {
-                RecordType::Ns => zone.apex(query, &self.servers().await?),
+                RecordType::Ns => zone.apex(query, &self.servers(limits).await?),
                 RecordType::Any | RecordType::Soa => {
-                    zone.apex(query, &self.servers().await.unwrap_or_default())
+                    zone.apex(query, &self.servers(limits).await.unwrap_or_default())
                 }
                 RecordType::A
                 | RecordType::Aaaa
@@ -338,10 +343,9 @@ impl Resolver {
                     // The server limits one failover, but a result that is too stale causes a second one.
                     scope.deadline = Some(limits.deadline);
                 }
-                let Outcome { found, is_stale } = self.find_or_copy(query, &lookup, scope).await?;
+                let found = self.find(query, &lookup, scope).await?;
                 let mut query = query;
-                if is_stale {
-                    limits.is_stale.store(true, Ordering::Relaxed);
+                if limits.is_stale.load(Ordering::Relaxed) {
                     query.udp_limit = query.udp_limit.map(UdpLimit::with_extended_error);
                 }
                 let port =
@@ -415,7 +419,7 @@ impl Resolver {
     }
 
     /// Returns some of the servers, which are the name servers of the domain.
-    async fn servers(&self) -> Result<ServiceEndpoints, Error> {
+    async fn servers(&self, limits: &RecursionLimits) -> Result<ServiceEndpoints, Error> {
         let request = ServiceLookup {
             service: Text::from(SERVER_SERVICE),
             tag: None,
@@ -426,13 +430,14 @@ impl Resolver {
             seed: self.next_seed(),
             port: None,
         };
-        self.read_service(request, Scope::default()).await
+        self.read_service(request, self.scope(None, limits)).await
     }
 
     /// Returns the scope of reads in a datacenter. Local reads have no deadline, so that they outlast an election.
-    fn scope<'a>(&self, datacenter: Option<&'a Text>, limits: &RecursionLimits) -> Scope<'a> {
+    fn scope<'a>(&self, datacenter: Option<&'a Text>, limits: &'a RecursionLimits) -> Scope<'a> {
         let is_remote = datacenter.is_some_and(|name| *name != self.zone.datacenter);
-        Scope { datacenter, deadline: is_remote.then_some(limits.deadline), age: None }
+        let deadline = is_remote.then_some(limits.deadline);
+        Scope { datacenter, deadline, is_stale: Some(&limits.is_stale) }
     }
 
     /// Returns the datacenter from which an answer comes, and whether it needs WAN addresses.

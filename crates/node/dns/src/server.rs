@@ -12,9 +12,10 @@ use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
-use futures::future::{BoxFuture, FutureExt, select};
+use futures::future::{BoxFuture, FutureExt};
 use futures::stream::{FuturesUnordered, StreamExt};
 use locks::watch;
+use model::Text;
 use platform::sockets::{Families, canonical, tcp_and_udp};
 use rpc::Cluster;
 use socket2::SockRef;
@@ -23,9 +24,9 @@ use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use tokio::task::{JoinSet, yield_now};
 use tokio::time::{Instant, timeout, timeout_at};
 
+use crate::Config;
 use crate::datagrams::{Client, Datagrams};
 use crate::resolver::{Resolver, Response};
-use crate::{Config, Copies};
 
 /// The length of the kernel's queue of connections to accept.
 const BACKLOG: i32 = 128;
@@ -51,6 +52,14 @@ const CONNECTIONS_PER_CLIENT_MAX: usize = 128;
 /// How long a connection may take to send its next request or to receive an answer.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
+/// Returns the current token of lookups.
+pub type TokenSource = Arc<dyn Fn() -> Text + Send + Sync>;
+
+fn configured_token(config: &Config) -> TokenSource {
+    let token = config.token.clone();
+    Arc::new(move || token.clone())
+}
+
 /// Answers messages that no socket has received, as in the simulation.
 #[derive(Debug, Clone)]
 pub struct Responder(Arc<Resolver>);
@@ -58,13 +67,8 @@ pub struct Responder(Arc<Resolver>);
 impl Responder {
     /// Creates one that reads from `cluster`.
     pub fn new(config: Config, cluster: Cluster) -> Self {
-        let copies = Copies::without_agent(config.token.clone());
-        Self::with_copies(config, cluster, copies)
-    }
-
-    /// Creates one that uses these copies and their token.
-    pub fn with_copies(config: Config, cluster: Cluster, copies: Copies) -> Self {
-        Self(Arc::new(Resolver::new(config, cluster, copies)))
+        let token = configured_token(&config);
+        Self(Arc::new(Resolver::new(config, &cluster, token)))
     }
 
     /// Returns the answer to a datagram from `peer`; `None` if it gets none.
@@ -137,40 +141,37 @@ impl Listener {
         cluster: Cluster,
         shutdown: impl Future<Output = ()> + Send + 'static,
     ) {
-        let copies = Copies::without_agent(config.token.clone());
-        let config = watch::channel(config).1;
-        let upkeep =
-            copies.clone().run(config.clone(), cluster.clone(), Box::pin(std::future::pending()));
-        select(self.serve_reloading(config, copies, cluster, shutdown), upkeep).await;
+        let token = configured_token(&config);
+        // Without its sender, the settings never change.
+        self.serve_reloading(watch::channel(config).1, token, cluster, shutdown).await;
     }
 
-    /// Like [`serve`](Self::serve), but new requests follow the latest settings, and use the token of `copies` instead of
-    /// [`Config::token`]. The caller drives [`Copies::run`].
+    /// Like [`serve`](Self::serve), but new requests follow the latest settings, and use `token` instead of [`Config::token`].
     pub fn serve_reloading(
         self,
         config: watch::Receiver<Config>,
-        copies: Copies,
+        token: TokenSource,
         cluster: Cluster,
         shutdown: impl Future<Output = ()> + Send + 'static,
     ) -> BoxFuture<'static, ()> {
-        self.serve_boxed(config, copies, cluster, Box::pin(shutdown))
+        self.serve_boxed(config, token, cluster, Box::pin(shutdown))
     }
 
     /// Neither generic nor `async`, so that requests are compiled once, in this crate and with its optimization.
     fn serve_boxed(
         self,
         config: watch::Receiver<Config>,
-        copies: Copies,
+        token: TokenSource,
         cluster: Cluster,
         shutdown: BoxFuture<'static, ()>,
     ) -> BoxFuture<'static, ()> {
-        Box::pin(self.answer_until(config, copies, cluster, shutdown))
+        Box::pin(self.answer_until(config, token, cluster, shutdown))
     }
 
     async fn answer_until(
         self,
         mut config: watch::Receiver<Config>,
-        copies: Copies,
+        token: TokenSource,
         cluster: Cluster,
         mut shutdown: BoxFuture<'static, ()>,
     ) {
@@ -179,7 +180,7 @@ impl Listener {
         let latest = |config: &mut watch::Receiver<Config>| {
             let mut config = config.borrow_and_update().clone();
             config.recursors.retain(|it| !local.is_some_and(|local| is_self(*it, local)));
-            Arc::new(Resolver::new(config, cluster.clone(), copies.clone()))
+            Arc::new(Resolver::new(config, &cluster, Arc::clone(&token)))
         };
         let (replace, resolver) = watch::channel(latest(&mut config));
         let reloads = async {

@@ -88,6 +88,8 @@ fn samples() -> Vec<(&'static str, Value, Value)> {
         alone("default_query_time", json!("1s")),
         alone("max_query_time", json!("1s")),
         alone("discovery_max_stale", json!("1s")),
+        alone("offline.key_prefixes", json!(["config/"])),
+        alone("offline.services", json!(true)),
         alone("ui", json!(true)),
         alone("ui_dir", json!("/ui")),
         alone("ui_config.enabled", json!(true)),

@@ -240,6 +240,13 @@ declare! {
         alias("allow_write_http_from", List, "http_config.allow_write_http_from"),
     ]
 
+    "Without servers" {
+        /// folders of keys that this agent follows and [serves without servers](../guides/outages.md), also to default reads
+        offline_key_prefixes "offline.key_prefixes": List => restart!(offline.key_prefixes);
+        /// whether default reads of the catalog and of health get this agent's copies without servers, as stale reads do
+        offline_services "offline.services": Bool = "false" => restart!(offline.services);
+    }
+
     "Sessions, key replication, coordinates, remote execution" {
         /// shortest TTL of a session
         session_ttl_min: Duration = "10s" => restart!(server.session_ttl_min), takes_zero;

@@ -16,6 +16,7 @@ mod local;
 pub mod loopback;
 mod network;
 mod node;
+mod offline;
 mod overruled;
 mod process;
 mod recovery;
@@ -42,6 +43,7 @@ pub use self::identity::IdentityConfig;
 pub use self::local::LocalConfig;
 pub use self::network::{NetworkConfig, Ports, UnixSockets};
 pub use self::node::NodeConfig;
+pub use self::offline::OfflineConfig;
 pub use self::process::ProcessConfig;
 pub use self::recovery::RecoveryConfig;
 pub use self::server::ServerConfig;
@@ -78,6 +80,8 @@ pub struct Settings {
     pub backup: BackupConfig,
     /// The recovery without a person; `None` if it is off.
     pub recovery: Option<RecoveryConfig>,
+    /// What the agent serves without servers.
+    pub offline: OfflineConfig,
     /// The DNS interface. The seed is set when the DNS server starts.
     pub dns: ::dns::Config,
     /// The HTTP API.
@@ -180,6 +184,7 @@ pub fn validate(document: &Document, dev: bool, host: &Host) -> Result<Settings,
         identity,
         backup,
         recovery,
+        offline: offline::read(values)?,
         dns,
         api,
         local,

@@ -13,6 +13,7 @@ use identity::tokens::TokenStore;
 use interop::handover::{Handover, Release};
 use interop::trial;
 use locks::watch;
+use rpc::copies::{Copies, CopiesFile};
 use runtime::tasks::spawn_until;
 use runtime::{memory, open_files};
 use server::Server;
@@ -26,7 +27,7 @@ use crate::loopback::Loopback;
 use crate::node::Node;
 use crate::process::Process;
 use crate::reports::{readiness, stats, status};
-use crate::{describe, dns_copies, outage};
+use crate::{describe, outage, outage_copies};
 
 /// The capacity of the queue of leave and reload requests. Senders wait while it is full.
 const CONTROL_REQUESTS_MAX: usize = 16;
@@ -37,7 +38,6 @@ pub(super) struct Components {
     pub(super) local_tasks: LocalTasks,
     pub(super) agent: Agent,
     pub(super) tokens: TokenStore,
-    pub(super) dns_copies: dns::Copies,
     pub(super) api: Router,
     pub(super) http: Arc<http_server::Server<Router>>,
     /// Leave and reload requests from the HTTP API.
@@ -57,7 +57,7 @@ impl Components {
         tls: &Tls,
         node: Node,
         tokens: TokenStore,
-        copies_file: Option<dns::CopiesFile>,
+        copies_file: Option<CopiesFile>,
         process: &Process<'_>,
     ) -> anyhow::Result<Self> {
         let identity = describe::identity(settings);
@@ -86,11 +86,10 @@ impl Components {
             events: events.clone(),
         };
         let agent = Agent::new(identity, describe::agent_settings(settings), parts);
-        let dns_copies =
-            dns_copies::open(copies_file, tokens.shared(TokenKind::Dns), &node, &agent).await;
+        let copies = outage_copies::start(settings, copies_file, &tokens, &node, &agent).await;
 
         let limits = http_limits(settings, process.resources.open_files);
-        let examiner = examiner(settings, &node, &agent, &tokens, &dns_copies, &limits);
+        let examiner = examiner(settings, &node, &agent, &tokens, copies, &limits);
         node.tasks.spawn(outage::log_causes(node.outage.clone(), Arc::clone(&examiner)));
         let (release, releases) = mpsc::channel(1);
         let tracer = process.resources.tracer.clone();
@@ -111,7 +110,6 @@ impl Components {
             local_tasks,
             agent,
             tokens,
-            dns_copies,
             api,
             http,
             requests,
@@ -140,7 +138,7 @@ fn examiner(
     node: &Node,
     agent: &Agent,
     tokens: &TokenStore,
-    dns_copies: &dns::Copies,
+    copies: Copies,
     limits: &http_server::Config,
 ) -> Arc<Examiner> {
     Arc::new(Examiner {
@@ -148,7 +146,7 @@ fn examiner(
         cluster: node.cluster.clone(),
         remote: node.role.remote().cloned(),
         agent: agent.clone(),
-        dns_copies: dns_copies.clone(),
+        copies,
         recent_folders: RecentFolders::default(),
         limits: Limits::new(settings, limits),
         protection: Protection::new(

@@ -13,7 +13,7 @@
 //! | `reload` | applies a changed configuration |
 //! | `listeners` | the sockets and threads of HTTP and DNS |
 //! | `components` | builds the agent and its API on top of the node |
-//! | `local`, `dns_copies`, `reports` | connect this node's services, the copies of DNS answers and the agent's reports to the node |
+//! | `local`, `outage_copies`, `reports` | connect this node's services, the copies for an outage and the agent's reports to the node |
 //! | `node` | the member of the cluster: gossip, RPC, and a server or the way to one |
 //! | `outage` | notices the lack of a leader or a server |
 //! | `describe`, `role`, `runtime_metrics`, `watches`, `loopback`, `process` | the small parts of an agent |
@@ -23,13 +23,13 @@
 mod components;
 pub mod console;
 mod describe;
-mod dns_copies;
 mod listeners;
 mod local;
 mod loopback;
 mod main_loop;
 mod node;
 mod outage;
+mod outage_copies;
 mod process;
 pub mod release;
 mod reload;

@@ -65,9 +65,14 @@ impl Listeners {
         let server = Arc::clone(&components.http);
         let http_threads = HttpThreads::start(&server, &self.http, &stopped, cores);
         let serve_dns = |listener: dns::Listener| {
-            let copies = components.dns_copies.clone();
+            let token = components.tokens.shared(agent::TokenKind::Dns);
             let cluster = components.node.cluster.clone();
-            listener.serve_reloading(dns.subscribe(), copies, cluster, until(&stopped))
+            listener.serve_reloading(
+                dns.subscribe(),
+                Arc::new(move || token.get()),
+                cluster,
+                until(&stopped),
+            )
         };
         let dns: Vec<_> = self.dns.into_iter().map(serve_dns).collect();
         // The task ends with its first listener, so that the main loop notices a failure.

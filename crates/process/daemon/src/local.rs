@@ -208,7 +208,6 @@ fn configured_resolver(settings: &Settings, tokens: &TokenStore, node: &Node) ->
         agent_master_token: tokens.shared(TokenKind::AgentRecovery),
         data_dir: settings.node.data_dir.clone(),
         memory: runtime::memory::shares(settings.server.enabled),
-        seed: rand::random(),
     };
     let resolver = AclResolver::enforced(config, node.cluster.clone());
     if !acl.follows_servers {

@@ -26,7 +26,7 @@ use crate::node::Node;
 use crate::process::Process;
 use crate::reload::Reload;
 use crate::reports::banner;
-use crate::{dns_copies, watches};
+use crate::{outage_copies, watches};
 
 /// Starts an agent, and hands it to the main loop. Returns the exit status.
 pub(crate) async fn run(
@@ -63,7 +63,7 @@ pub(crate) async fn run(
 
     // Become a member of the cluster.
     let mut tokens = TokenStore::open(&settings.acl, data_dir)?;
-    let copies_file = dns_copies::file(&settings, identity.as_ref());
+    let copies_file = outage_copies::file(&settings, identity.as_ref());
     let starting = Box::pin(Node::start(&settings, &tls, identity, &mut tokens, &resources));
     let Some(node) = process.run_slow_step(starting).await else { return Ok(EXIT_STOPPED) };
 
@@ -85,7 +85,6 @@ pub(crate) async fn run(
 
     // Serve.
     let dns = watch::Sender::new(listeners::dns_config(&settings));
-    dns_copies::start(&components.dns_copies, dns.subscribe(), node);
     let servers = listeners.serve(&dns, &components, settings.process.cores());
     let mut reload = Reload::new(&settings, arguments, process.log, &tls, &components, dns);
     // A reload compares configurations, which lack a generated or stored ID.

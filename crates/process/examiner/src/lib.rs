@@ -6,6 +6,7 @@ mod backup;
 mod capacity;
 mod catalog;
 mod comparison;
+mod copies;
 mod datacenters;
 mod files;
 mod host;
@@ -79,8 +80,8 @@ pub struct Examiner {
     pub remote: Option<RemoteBackend>,
     /// This node's services, checks and members.
     pub agent: Agent,
-    /// The answers that DNS gives without a server.
-    pub dns_copies: dns::Copies,
+    /// The copies from which it answers without a server.
+    pub copies: rpc::copies::Copies,
     /// The listeners of the HTTP API.
     pub limits: Limits,
     /// The settings and tokens that protect this agent.
@@ -166,11 +167,7 @@ impl Examiner {
             takeover,
             upgrade,
             generations,
-            stale_dns: self.dns_copies.stale_answers().map(|stale| facts::StaleDns {
-                answers: stale.count,
-                since: stale.since,
-                oldest: stale.oldest,
-            }),
+            copies: copies::collect(&self.copies),
             gets_no_reports: self.reporter.gets_no_reports(),
             uses_no_server: self
                 .remote

@@ -53,7 +53,7 @@ pub fn diagnose_report(bytes: &[u8]) -> Vec<Finding> {
         upgrade: None,
         generations: Vec::new(),
         uses_no_server: false,
-        stale_dns: None,
+        copies: doctor::facts::Copies::default(),
         gets_no_reports: false,
         client: None,
         security: Default::default(),

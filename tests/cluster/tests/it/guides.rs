@@ -76,6 +76,7 @@ pages! {
     checks: "guides/checks.md",
     resolver: "guides/resolver.md" with ["dnsmasq", "unbound"],
     keys: "guides/keys.md",
+    outages: "guides/outages.md",
     locks: "guides/locks.md",
     patroni: "guides/patroni.md",
     watches: "guides/watches.md",

@@ -83,6 +83,12 @@ impl Deployment {
     pub(super) fn start(programs: &Programs) -> Result<Self> {
         let mut testbed = Testbed::without_applications(&programs.consul, Maker::Ours, UNATTENDED)?;
         testbed.boot(testbed.position(EDGE))?;
+        for position in MACHINES.map(|machine| testbed.position(machine)) {
+            let offline = json!({"key_prefixes": ["config/"], "services": true});
+            testbed.cluster.agents[position].spec.settings.insert("offline".to_owned(), offline);
+            testbed.restart(position)?;
+            testbed.cluster.agents[position].wait_until_answers("PUT", "/v1/kv/ready")?;
+        }
         let machines = install(&testbed, programs)?;
         let edge = &testbed.agent(EDGE).spec;
         let haproxy =
@@ -177,6 +183,13 @@ impl Deployment {
         patroni.start()?;
         shop.start()?;
         lock(job).start()
+    }
+
+    /// Stops the Spring application as its unit would, so that it deregisters, and starts it again.
+    pub(super) fn restart_shop(&mut self, machine: usize) -> Result<()> {
+        let shop = &mut self.machines[machine].shop;
+        shop.stop()?;
+        shop.start()
     }
 
     pub(super) fn power_off(&mut self, machine: usize) -> Result<()> {

@@ -12,6 +12,7 @@ use super::deployment::{Deployment, EDGE, PRICE_KEY, SHOP_PORT};
 use super::flood::{self, Flood, Rows};
 use super::users::get_price;
 use super::verdict::{Limits, UNNOTICED, Verdict};
+use crate::unnoticed::lookup::look_up;
 
 /// The time in which Spring must have a change. It pauses for a second between two rounds of its watch.
 const SETTING_AGE_MAX: Duration = Duration::from_secs(2);
@@ -48,6 +49,19 @@ const SERVERS_LOST: Limits = Limits { job: Duration::from_secs(100), ..UNNOTICED
 /// Like [`SERVERS_LOST`], with an outage that lasts until `recovery.after` has passed.
 const SERVERS_REPLACED: Limits = Limits { job: Duration::from_secs(135), ..UNNOTICED };
 
+/// A machine is lost during an outage, and the other one's application starts again. Patroni demotes a primary that reaches
+/// neither Consul nor its replica, so nothing commits until the servers are back.
+const MACHINE_LOST_WITHOUT_SERVERS: Limits = Limits {
+    commits: Duration::from_secs(150),
+    lost_commits: 4,
+    requests: Duration::from_secs(60),
+    lookups: Duration::from_secs(150),
+    job: Duration::from_secs(180),
+};
+
+/// The time in which gossip and HAProxy notice a dead machine.
+const DEATH_NOTICED: Duration = Duration::from_secs(30);
+
 pub(super) struct Event {
     pub(super) name: &'static str,
     cause: fn(&mut Deployment) -> Result<()>,
@@ -75,6 +89,7 @@ pub(super) const EVENTS: &[Event] = &[
     Event { prepare: Some(have_failover), ..event("restore-older", restore_older, UNNOTICED) },
     event("rolling", restart_agents, AGENTS_RESTART),
     event("outage", interrupt_servers, SERVERS_LOST),
+    event("offline", start_without_servers, MACHINE_LOST_WITHOUT_SERVERS),
     event("rebuild", rebuild, SERVERS_LOST),
     event("replacement", replace_servers, SERVERS_REPLACED),
     event("setting-again", change_setting, UNNOTICED),
@@ -273,6 +288,47 @@ fn interrupt_servers(deployment: &mut Deployment) -> Result<()> {
     sleep(OUTAGE);
     testbed.cluster.reconnect()?;
     testbed.servers().try_for_each(|server| testbed.boot(server))?;
+    wait_for_servers(deployment)
+}
+
+/// All servers stop. One machine restarts its agent, the other one dies, and then the first one starts its Spring application.
+fn start_without_servers(deployment: &mut Deployment) -> Result<()> {
+    let living = deployment.primary()?;
+    let dead = 1 - living;
+    let address = deployment.testbed.machines()[living];
+    raise_price(deployment)?;
+    let price = price(deployment)?;
+
+    let testbed = &mut deployment.testbed;
+    testbed.cluster.power_off(testbed.servers())?;
+    testbed.restart(testbed.position(living))?;
+    deployment.power_off(dead)?;
+    let edge = deployment.operator().spec.clone();
+    retry(DEATH_NOTICED, "DNS leaves out the dead machine", || {
+        let named = look_up(edge.dns(), "shop", DEATH_NOTICED).context("no response")?.addresses;
+        ensure!(named.iter().eq([&address]), "shop.service.consul is {named:?}");
+        Ok(())
+    })?;
+
+    let began = Instant::now();
+    deployment.restart_shop(living)?;
+    let routed = || get_price(SocketAddr::from((edge.address, 80)));
+    retry(TIMEOUT, "the application has started", routed)?;
+    deployment.verdict.figures.push(format!("Spring has started after {:.1?}", began.elapsed()));
+    // HAProxy would send one of two requests to the dead machine, and repeat it only after its timeout of 2 s.
+    for _ in 0..10 {
+        let (sent, response) = (Instant::now(), routed()?);
+        let instance = response.header("x-instance").unwrap_or_default().to_owned();
+        let (served, took) = (response.text(), sent.elapsed());
+        let is_right = instance == address.to_string() && served == price && took < SETTING_AGE_MAX;
+        let fault = format_args!("{instance} has served {served} for {price} after {took:.1?}");
+        deployment.verdict.require(is_right, fault);
+    }
+
+    let testbed = &mut deployment.testbed;
+    testbed.cluster.reconnect()?;
+    testbed.servers().try_for_each(|server| testbed.boot(server))?;
+    deployment.power_on(dead)?;
     wait_for_servers(deployment)
 }
 

@@ -147,10 +147,7 @@ impl Reader {
         let case = match &listed {
             Err(_) => "errors",
             Ok(Listed::Own(_)) => "reads without a subscription",
-            Ok(Listed::Subscribed(found)) if found.age.is_some_and(|age| !age.is_zero()) => {
-                "hits without servers"
-            }
-            Ok(Listed::Subscribed(found)) if found.age.is_some() => "hits",
+            Ok(Listed::Subscribed(found)) if found.is_cached => "hits",
             Ok(Listed::Subscribed(_)) if asked.options.index > 0 => "watches",
             Ok(Listed::Subscribed(_)) => "confirmed reads",
         };

@@ -5,6 +5,7 @@ use model::subscription::ListQuery;
 use model::{Error, ReadRequest, ReadResponse, TypedRead};
 use tokio::time::Instant;
 
+use super::outage::Form;
 use super::{NEVER_WRITTEN, is_paged, typed};
 use crate::pages::{self, Paged, Received};
 use crate::remote::unexpected_response;
@@ -16,6 +17,13 @@ pub enum Listed<R> {
     /// A response to this read alone.
     Own(WithMeta<ListBody<R>>),
     /// A list that the agent keeps.
+    Subscribed(Subscribed),
+}
+
+/// A response of any type, in the form in which it has arrived.
+pub(super) enum Fetched {
+    Whole(WithMeta<ReadResponse>),
+    Paged(ListQuery, Box<Paged>, Meta),
     Subscribed(Subscribed),
 }
 
@@ -99,64 +107,77 @@ impl Cluster {
     pub async fn read_list<Q: TypedRead>(
         &self,
         request: Q,
-        mut options: ReadOptions,
+        options: ReadOptions,
         cache: Option<CacheControl>,
     ) -> Result<Listed<Q::Response>, Error> {
-        let request = match ListQuery::try_from(request.into()) {
+        let request = request.into();
+        let fetched = match self.copies_for(&request, &options) {
+            Some(copies) => self.read_or_copy(copies, request, options, Form::List(cache)).await?,
+            None => self.fetch_list(request, options, cache, false).await?,
+        };
+        match fetched {
+            Fetched::Subscribed(found) => Ok(Listed::Subscribed(found)),
+            Fetched::Whole(found) => {
+                let WithMeta { response, meta } = typed::<Q>(found)?;
+                Ok(Listed::Own(WithMeta { response: ListBody::Whole(response), meta }))
+            }
+            Fetched::Paged(query, paged, meta) => {
+                let stream = ListStream { query, paged: *paged, unwrap: Q::from_response };
+                let meta = Meta { index: meta.index.max(NEVER_WRITTEN), ..meta };
+                Ok(Listed::Own(WithMeta { response: ListBody::Streamed(Box::new(stream)), meta }))
+            }
+        }
+    }
+
+    /// Gets a list from its subscription or from the servers. `is_copied` says that the agent keeps a copy of it.
+    pub(super) async fn fetch_list(
+        &self,
+        request: ReadRequest,
+        mut options: ReadOptions,
+        cache: Option<CacheControl>,
+        is_copied: bool,
+    ) -> Result<Fetched, Error> {
+        let request = match ListQuery::try_from(request) {
             Ok(query) if self.backend.subscribes(&options) => {
                 // Boxed, so that the futures of other reads don't grow.
-                if let Some(result) =
-                    Box::pin(self.read_subscribed(&query, &mut options, cache)).await
-                {
-                    return result.map(Listed::Subscribed);
+                let subscribed = self.fetch_subscribed(&query, &mut options, cache, is_copied);
+                if let Some(result) = Box::pin(subscribed).await {
+                    return result.map(Fetched::Subscribed);
                 }
-                match Box::pin(self.read_streamed::<Q>(&query, &mut options)).await {
-                    Some(result) => return result.map(Listed::Own),
+                match Box::pin(self.fetch_pages(&query, &mut options, is_copied)).await {
+                    Some(result) => return result,
                     None => query.into(),
                 }
             }
             Ok(query) => query.into(),
             Err(request) => request,
         };
-        let WithMeta { response, meta } = typed::<Q>(self.read_any(request, options).await?)?;
-        Ok(Listed::Own(WithMeta { response: ListBody::Whole(response), meta }))
-    }
-
-    async fn read_streamed<Q: TypedRead>(
-        &self,
-        query: &ListQuery,
-        options: &mut ReadOptions,
-    ) -> Option<Result<WithMeta<ListBody<Q::Response>>, Error>> {
-        let received = self.read_pages(query.clone().into(), options).await?;
-        Some(received.and_then(|WithMeta { response, meta }| {
-            let response = match response {
-                Received::Whole(rows) => {
-                    ListBody::Whole(Q::from_response(rows).ok_or_else(unexpected_response)?)
-                }
-                Received::Paged(paged) => {
-                    let (query, unwrap) = (query.clone(), Q::from_response);
-                    ListBody::Streamed(Box::new(ListStream { query, paged: *paged, unwrap }))
-                }
-            };
-            let index = meta.index.max(NEVER_WRITTEN);
-            Ok(WithMeta { response, meta: Meta { index, ..meta } })
-        }))
+        self.read_servers(request, options).await.map(Fetched::Whole)
     }
 
     /// Reads a list in pages. Where there are none it returns `None`, and leaves the options for the rest of the read.
-    async fn read_pages(
+    async fn fetch_pages(
         &self,
-        request: ReadRequest,
+        query: &ListQuery,
         options: &mut ReadOptions,
-    ) -> Option<Result<WithMeta<Received>, Error>> {
+        is_copied: bool,
+    ) -> Option<Result<Fetched, Error>> {
+        let request = ReadRequest::from(query.clone());
         while is_paged(&*self.backend, &request, options) {
             let started = Instant::now();
-            match pages::read_streaming(&self.backend, request.clone(), options.clone()).await {
+            let read =
+                pages::read_streaming(&self.backend, request.clone(), options.clone(), is_copied);
+            match read.await {
                 Ok(found) if self.is_too_stale(options.consistency, &found.meta) => {
                     options.consistency = Consistency::Default;
                     options.wait = options.wait.saturating_sub(started.elapsed());
                 }
-                Ok(found) => return Some(Ok(found)),
+                Ok(WithMeta { response: Received::Whole(response), meta }) => {
+                    return Some(Ok(Fetched::Whole(WithMeta { response, meta })));
+                }
+                Ok(WithMeta { response: Received::Paged(paged), meta }) => {
+                    return Some(Ok(Fetched::Paged(query.clone(), paged, meta)));
+                }
                 Err(error) => {
                     self.subscriptions.note_error(&options.token, &options.datacenter, &error);
                     return Some(Err(error));
@@ -167,18 +188,19 @@ impl Cluster {
     }
 
     /// Reads a list from its subscription. Without one it returns `None`, and leaves the options for the rest of the read.
-    pub async fn read_subscribed(
+    pub(super) async fn fetch_subscribed(
         &self,
         query: &ListQuery,
         options: &mut ReadOptions,
         mut cache: Option<CacheControl>,
+        is_copied: bool,
     ) -> Option<Result<Subscribed, Error>> {
         loop {
             if !self.backend.subscribes(options) {
                 return None;
             }
             let started = Instant::now();
-            let result = self.subscriptions.read(query, options, cache).await;
+            let result = self.subscriptions.read(query, options, cache, is_copied).await;
             options.wait = options.wait.saturating_sub(started.elapsed());
             match result {
                 Some(Ok(found)) if self.is_too_stale(options.consistency, &found.meta) => {

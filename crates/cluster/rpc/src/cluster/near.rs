@@ -1,6 +1,7 @@
 //! Lists sorted by the distance from a node.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::pin::pin;
 
 use model::{Coordinate, CoordinateLookup, CoordinateNodes, Error, NodeCoordinate, Text};
 use scheduler::Priority;
@@ -41,7 +42,8 @@ impl Cluster {
             }
             nodes.insert(source.clone());
         }
-        let coordinates = match coordinates(self, nodes, options).await {
+        let read = pin!(coordinates(self, nodes, options));
+        let coordinates = match self.while_answering(read).await {
             Ok(coordinates) => coordinates,
             Err(error) => {
                 tracing::debug!("failed to read coordinates, ?near= is ignored: {error}");

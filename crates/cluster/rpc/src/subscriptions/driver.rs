@@ -15,6 +15,7 @@ use tokio::time::{Instant, sleep_until};
 
 use super::state::{Held, State, Subscription};
 use super::{Key, List, Subscriptions};
+use crate::copies::contact::is_outage;
 use crate::remote::unexpected_response;
 use crate::{Backend, RPC_HOLD_TIMEOUT, ReadOptions, WithMeta};
 
@@ -105,6 +106,8 @@ pub(super) async fn run(
             owner.note_error(&key.token, &key.datacenter, &error);
         } else if !owner.has_room() {
             decline(&subscription, &mut subscription.lock());
+        } else if let Some(copies) = owner.copies() {
+            subscription.copy_to(&copies);
         }
     }
 }
@@ -170,6 +173,7 @@ impl Driver {
                                 meta,
                                 position,
                                 bytes,
+                                received,
                                 expires,
                             }))
                         }
@@ -240,7 +244,7 @@ fn record(subscription: &Subscription, Answer { number, sent, is_poll, base, res
         }
         Err(error) => {
             state.retry_at = now + RETRY_PAUSE;
-            if is_outage(&error) {
+            if is_outage(&error) && *error.kind() != Error::Restored {
                 // The request has tried all servers for that long.
                 let since = now.checked_sub(RPC_HOLD_TIMEOUT).map_or(sent, |tried| tried.max(sent));
                 state.lost_since.get_or_insert(since);
@@ -264,31 +268,4 @@ fn decline(subscription: &Subscription, state: &mut State) {
     state.forget(now);
     (state.declined_until, state.forgotten) = (now + DECLINE_PAUSE, state.sent);
     subscription.wake_all();
-}
-
-/// Returns whether an error says nothing about the list and the token.
-fn is_outage(error: &Error) -> bool {
-    match error.kind() {
-        Error::NoLeader
-        | Error::NoServers
-        | Error::NoPath
-        | Error::Unavailable(_)
-        | Error::Busy(_)
-        | Error::Overloaded { .. }
-        | Error::NotServing(_)
-        | Error::OutcomeUnknown
-        | Error::Internal(_) => true,
-        Error::PermissionDenied
-        | Error::PermissionDeniedBecause(_)
-        | Error::AclNotFound
-        | Error::Unenrolled(_)
-        | Error::Conflict(_)
-        | Error::Full(_)
-        | Error::AclsDisabled
-        | Error::NotFound(_)
-        | Error::Invalid(_)
-        | Error::Restored
-        | Error::Unsupported(_)
-        | Error::Remote(_) => false,
-    }
 }

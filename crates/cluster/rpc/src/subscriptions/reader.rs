@@ -19,7 +19,7 @@ const EMPTY_CACHE_LINGER: Duration = Duration::from_secs(10 * 60);
 
 /// A read in progress. Its subscription doesn't end before it.
 pub(super) struct Reader {
-    subscription: Arc<Subscription>,
+    pub(super) subscription: Arc<Subscription>,
     is_watching: bool,
 }
 
@@ -49,11 +49,12 @@ impl Reader {
         Self { subscription, is_watching: false }
     }
 
-    /// Returns `None` if the servers don't keep the list.
+    /// Returns `None` if the servers don't keep the list. With `is_kept_current`, the agent follows it after this read.
     pub(super) async fn read(
         mut self,
         options: &ReadOptions,
         cache: Option<CacheControl>,
+        is_kept_current: bool,
     ) -> Option<Result<Subscribed, Error>> {
         let (arrived, ticket) = (Instant::now(), self.subscription.lock().sent);
         let deadline = if options.index > 0 { arrived + options.wait } else { arrived };
@@ -69,7 +70,7 @@ impl Reader {
                 let mut state = subscription.lock();
                 match asked.decide(&state, now) {
                     Step::Return(result) => {
-                        if let Some((Ok(found), _)) = result.as_ref().zip(cache) {
+                        if is_kept_current && let Some(Ok(found)) = &result {
                             if state.followed_until(now) <= now {
                                 subscription.needed.notify_one();
                             }
@@ -124,17 +125,13 @@ impl Asked {
         let Some(held) = &state.held else {
             return error.map_or(Step::Ask, |error| Step::Return(Some(Err(error))));
         };
-        let age =
-            state.lost_since.map_or(Duration::ZERO, |since| now.saturating_duration_since(since));
-        let is_expired = held.expires.is_some_and(|expires| expires <= now);
-        let cache = self.cache.filter(|_| now < state.cached_until && !is_expired);
-        let is_cached = cache.is_some_and(|cache| {
-            cache.max_age.is_none_or(|max| age < max)
-                || (error.is_some() && age < cache.stale_if_error)
-        });
-        if let Some(error) = error.filter(|_| !is_cached) {
+        if let Some(error) = error {
             return Step::Return(Some(Err(error)));
         }
+        let is_expired = held.expires.is_some_and(|expires| expires <= now);
+        let is_current = now < state.cached_until && state.lost_since.is_none() && !is_expired;
+        let is_cached =
+            is_current && self.cache.is_some_and(|cache| cache.max_age != Some(Duration::ZERO));
         // The index of a listing without keys rises with any write, of which only a new answer tells.
         let lacks_keys = held.list.query.key_prefix().is_some() && held.list.rows.count() == 0;
         let has_risen = lacks_keys && held.meta.index > self.index;
@@ -150,8 +147,8 @@ impl Asked {
         if !is_cached && state.confirmed <= self.ticket {
             return Step::Ask;
         }
-        let (list, meta, age) = (Arc::clone(&held.list), held.meta, is_cached.then_some(age));
-        Step::Return(Some(Ok(Subscribed { list, meta, age })))
+        let (list, meta) = (Arc::clone(&held.list), held.meta);
+        Step::Return(Some(Ok(Subscribed { list, meta, is_cached })))
     }
 
     /// Returns the error of a request that this read would have got itself.

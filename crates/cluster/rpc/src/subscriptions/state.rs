@@ -1,7 +1,7 @@
 //! What the readers and the task of one subscription share.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
 use locks::{Mutex, MutexGuard};
@@ -24,6 +24,7 @@ pub(super) struct Held {
     /// The index of the server's state, and the number of the request. They order answers.
     pub(super) position: (Index, u64),
     pub(super) bytes: usize,
+    pub(super) received: Instant,
     /// When the token may have expired.
     pub(super) expires: Option<Instant>,
 }
@@ -53,7 +54,7 @@ pub(super) struct State {
     pub(super) used: Instant,
     /// Until when changes are fetched without a watcher.
     pub(super) watched_until: Instant,
-    /// Until when the list is kept up to date for reads that ask no server.
+    /// Until when the list is kept up to date for reads that ask no server, or for its copy.
     pub(super) cached_until: Instant,
     /// Until when reads go to the servers as they are.
     pub(super) declined_until: Instant,
@@ -104,6 +105,8 @@ pub(super) struct Subscription {
     pub(super) query: ListQuery,
     /// The options of its requests, without an index.
     pub(super) options: ReadOptions,
+    /// Whether its list goes to the agent's copies.
+    pub(super) is_copied: AtomicBool,
     state: Mutex<State>,
     /// Wakes the task, because a read needs something of it.
     pub(super) needed: Notify,
@@ -148,6 +151,7 @@ impl Subscription {
                 criteria: options.subscribed_criteria(query).cloned(),
                 ..options.clone()
             },
+            is_copied: AtomicBool::new(false),
             state: Mutex::new(state),
             needed: Notify::new(),
             answered: Notify::new(),

@@ -145,18 +145,18 @@ async fn read(
     token: &str,
     index: u64,
     cache: Option<CacheControl>,
-) -> Result<(u64, Option<u64>), Error> {
+) -> Result<(u64, bool), Error> {
     let options =
         ReadOptions { token: token.into(), index, wait: 60 * SECOND, ..ReadOptions::default() };
     let request = KvKeys { prefix: Text::default(), separator: Text::default() };
     let listed = agent.read_list(request, options, cache).await?;
-    let age = if let Listed::Subscribed(found) = &listed { found.age } else { None };
+    let is_cached = matches!(&listed, Listed::Subscribed(found) if found.is_cached);
     let WithMeta { response, meta } = listed.into_own::<KvKeys>().await?;
     assert_eq!(response, keys(meta.index));
-    Ok((meta.index, age.map(|age| age.as_secs())))
+    Ok((meta.index, is_cached))
 }
 
-async fn cached(agent: &Cluster, token: &str) -> Result<(u64, Option<u64>), Error> {
+async fn cached(agent: &Cluster, token: &str) -> Result<(u64, bool), Error> {
     read(agent, token, 0, Some(CacheControl::default())).await
 }
 
@@ -168,11 +168,11 @@ async fn watchers_share_one_poll_which_ends_after_them() {
         servers.change(|remote| remote.index = 3);
     };
     let (answers, ()) = tokio::join!(join_all((0..500).map(|_| read(&agent, "", 2, None))), change);
-    assert!(answers.iter().all(|answer| *answer == Ok((3, None))));
+    assert!(answers.iter().all(|answer| *answer == Ok((3, false))));
     assert_eq!(servers.take_calls(), [0, 1, 1]);
 
     // A watcher that has waited in vain asks once more.
-    assert_eq!(read(&agent, "", 3, None).await, Ok((3, None)));
+    assert_eq!(read(&agent, "", 3, None).await, Ok((3, false)));
     assert_eq!(servers.take_calls(), [0, 1, 1]);
     sleep(31 * SECOND).await;
     assert_eq!(servers.0.receiver_count(), 0, "the poll was cancelled");
@@ -195,7 +195,7 @@ async fn an_agent_that_ends_cancels_its_polls_in_a_fixed_order() {
 async fn a_read_shares_only_a_check_that_is_sent_after_it_arrives() {
     let (servers, agent) = Servers::start();
     for calls in [[1, 0, 0], [0, 1, 0]] {
-        assert_eq!(read(&agent, "", 0, None).await, Ok((2, None)));
+        assert_eq!(read(&agent, "", 0, None).await, Ok((2, false)));
         assert_eq!(servers.take_calls(), calls);
     }
     let late = async {
@@ -205,68 +205,56 @@ async fn a_read_shares_only_a_check_that_is_sent_after_it_arrives() {
         join_all((0..10).map(|_| read(&agent, "", 0, None))).await
     };
     let (first, late) = tokio::join!(read(&agent, "", 0, None), late);
-    assert_eq!((first, late), (Ok((2, None)), vec![Ok((3, None)); 10]));
+    assert_eq!((first, late), (Ok((2, false)), vec![Ok((3, false)); 10]));
     assert_eq!(servers.take_calls(), [0, 2, 0]);
 }
 
 #[tokio::test(start_paused = true)]
-async fn only_cached_reads_of_the_same_token_outlast_the_servers() {
+async fn cached_reads_ask_no_server_while_the_list_is_followed() {
     let (servers, agent) = Servers::start();
-    assert_eq!(cached(&agent, "a").await, Ok((2, None)));
+    assert_eq!(cached(&agent, "a").await, Ok((2, false)));
     servers.change(|remote| remote.index = 3);
     sleep(SECOND).await;
-    assert_eq!(cached(&agent, "a").await, Ok((3, Some(0))));
+    assert_eq!(cached(&agent, "a").await, Ok((3, true)));
+    let revalidates = CacheControl { max_age: Some(Duration::ZERO), ..CacheControl::default() };
+    assert_eq!(read(&agent, "a", 0, Some(revalidates)).await, Ok((3, false)));
 
+    // Only the agent's copies outlast the servers.
     servers.change(|remote| remote.error = Some(Error::NoServers));
     sleep(100 * SECOND).await;
-    let with = |max_age: u32, stale_if_error: u32| {
-        let (max_age, stale_if_error) = (Some(max_age * SECOND), stale_if_error * SECOND);
-        read(&agent, "a", 0, Some(CacheControl { max_age, stale_if_error }))
-    };
-    for answer in [cached(&agent, "a").await, with(200, 0).await, with(50, 200).await] {
-        std::assert_matches!(answer, Ok((3, Some(100..=101))));
-    }
-    for answer in [
-        with(50, 0).await,
-        with(50, 60).await,
-        cached(&agent, "b").await,
-        read(&agent, "a", 0, None).await,
-    ] {
-        assert_eq!(answer, Err(Error::NoServers));
-    }
+    assert_eq!(cached(&agent, "a").await, Err(Error::NoServers));
 
     servers.change(|remote| (remote.error, remote.index) = (None, 4));
     sleep(2 * SECOND).await;
-    assert_eq!(cached(&agent, "a").await, Ok((4, Some(0))));
+    assert_eq!(cached(&agent, "a").await, Ok((4, true)));
 }
 
 #[tokio::test(start_paused = true)]
-async fn nothing_is_answered_past_an_expiry_or_a_known_revocation() {
+async fn nothing_is_cached_past_an_expiry_or_a_known_revocation() {
     let (servers, agent) = Servers::start();
     for token in ["revoked", "other"] {
         cached(&agent, token).await.unwrap();
     }
     servers.change(|remote| remote.expires = Some(Instant::now() + 60 * SECOND));
     cached(&agent, "expiring").await.unwrap();
-    servers.change(|remote| remote.error = Some(Error::NoServers));
+    let is_cached = async |token| cached(&agent, token).await.unwrap().1;
     sleep(50 * SECOND).await;
-    assert!(cached(&agent, "expiring").await.is_ok() && cached(&agent, "revoked").await.is_ok());
+    assert!(is_cached("expiring").await && is_cached("revoked").await);
 
     let options = WriteOptions { token: "revoked".into(), ..WriteOptions::default() };
     assert_eq!(agent.write(Command::TombstoneReap(1), options).await, Err(Error::AclNotFound));
     sleep(10 * SECOND).await;
-    for (token, is_answered) in [("expiring", false), ("revoked", false), ("other", true)] {
-        assert_eq!(cached(&agent, token).await.is_ok(), is_answered, "{token}");
+    for (token, expected) in [("expiring", false), ("revoked", false), ("other", true)] {
+        assert_eq!(is_cached(token).await, expected, "{token}");
     }
 
     servers.change(|remote| remote.error = Some(Error::PermissionDenied));
     sleep(2 * SECOND).await;
-    servers.change(|remote| remote.error = Some(Error::NoServers));
-    assert_eq!(cached(&agent, "other").await, Err(Error::NoServers));
+    assert_eq!(cached(&agent, "other").await, Err(Error::PermissionDenied));
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_broken_poll_counts_as_age_at_once_and_fails_no_watcher() {
+async fn a_broken_poll_ends_cached_answers_at_once_and_fails_no_watcher() {
     let (servers, agent) = Servers::start();
     cached(&agent, "").await.unwrap();
     let outage = async {
@@ -278,7 +266,7 @@ async fn a_broken_poll_counts_as_age_at_once_and_fails_no_watcher() {
         read(&agent, "", 0, Some(young)).await
     };
     let answers = tokio::join!(read(&agent, "", 2, None), outage);
-    std::assert_matches!(answers, (Ok((3, None)), Ok((3, _))));
+    std::assert_matches!(answers, (Ok((3, false)), Ok((3, _))));
 }
 
 #[tokio::test(start_paused = true)]
@@ -286,7 +274,7 @@ async fn a_declined_list_is_read_whole() {
     let (servers, agent) = Servers::start();
     servers.change(|remote| remote.declines = true);
     for calls in [[1, 1, 0], [1, 0, 0]] {
-        assert_eq!(cached(&agent, "").await, Ok((2, None)));
+        assert_eq!(cached(&agent, "").await, Ok((2, false)));
         assert_eq!(servers.take_calls(), calls);
     }
 }
@@ -298,21 +286,21 @@ async fn the_list_that_was_unused_for_longest_makes_room() {
     for (token, is_hit) in
         [("a", false), ("b", false), ("a", true), ("c", false), ("a", true), ("b", false)]
     {
-        assert_eq!(cached(&agent, token).await.unwrap().1.is_some(), is_hit, "{token}");
+        assert_eq!(cached(&agent, token).await.unwrap().1, is_hit, "{token}");
         sleep(SECOND).await;
     }
     assert_eq!(servers.0.receiver_count(), 2);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_list_ages_while_its_server_has_no_leader() {
+async fn a_list_is_not_cached_while_its_server_has_no_leader() {
     let (servers, agent) = Servers::start();
     cached(&agent, "").await.unwrap();
     servers.change(|remote| remote.lacks_leader = true);
     sleep(10 * SECOND + 10 * ONE_WAY).await;
-    assert_eq!(cached(&agent, "").await, Ok((2, Some(10))));
-    assert_eq!(servers.take_calls(), [0, 10, 1]);
+    assert_eq!(cached(&agent, "").await, Ok((2, false)));
+    assert_eq!(servers.take_calls(), [0, 11, 1]);
     servers.change(|remote| remote.lacks_leader = false);
     sleep(2 * SECOND).await;
-    assert_eq!(cached(&agent, "").await, Ok((2, Some(0))));
+    assert_eq!(cached(&agent, "").await, Ok((2, true)));
 }

@@ -90,8 +90,8 @@ impl RpcHandler for Member {
                         meta: Meta {
                             index: options.index + 1,
                             known_leader: true,
-                            is_filtered: false,
                             last_contact: Duration::from_millis(3),
+                            ..Meta::default()
                         },
                     }))
                 }

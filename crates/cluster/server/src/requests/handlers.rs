@@ -37,9 +37,13 @@ impl LocalBackend {
 impl Backend for LocalBackend {
     /// A list that this server reads from its own state needs no subscription.
     fn subscribes(&self, options: &ReadOptions) -> bool {
+        !self.reads_own_state(options)
+    }
+
+    fn reads_own_state(&self, options: &ReadOptions) -> bool {
         let Core { local, leadership, .. } = &*self.0;
         let is_own = options.consistency == Consistency::Stale || leadership.leads();
-        !(is_own && local.serves(&options.datacenter))
+        is_own && local.serves(&options.datacenter)
     }
 
     fn read(

@@ -82,12 +82,12 @@ fn history(op: HistoryOp) -> Command {
     Command::History(Box::new(op))
 }
 
-fn configure(enabled: Option<bool>, prefixes: Option<&[&str]>) -> Command {
+pub(crate) fn configure(enabled: Option<bool>, prefixes: Option<&[&str]>) -> Command {
     let exclude_prefixes = prefixes.map(|all| all.iter().map(|it| Text::from(*it)).collect());
     history(HistoryOp::Configure(Configure { enabled, exclude_prefixes, ..Configure::default() }))
 }
 
-fn purge(kind: Kind, name: &str) -> Command {
+pub(crate) fn purge(kind: Kind, name: &str) -> Command {
     history(HistoryOp::Purge(Purge { index: 0, kind, name: name.into(), is_prefix: false }))
 }
 

@@ -10,6 +10,7 @@ mod behavior;
 mod capacity;
 mod catalog;
 mod comparison;
+mod copies;
 mod criteria;
 mod datacenters;
 mod events;

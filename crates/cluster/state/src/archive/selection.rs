@@ -13,7 +13,6 @@ use super::import::RecordFilter;
 use super::kv;
 use super::part::section;
 use super::verify::refused;
-use crate::reads::key_path;
 use crate::view::View;
 
 /// Why a part can't be restored from a snapshot.
@@ -84,7 +83,12 @@ struct PrefixSearch<'a> {
 
 impl<'a> PrefixSearch<'a> {
     fn new(written: &'a Text) -> Self {
-        Self { written, cleaned: key_path::clean(written), has_written: false, has_cleaned: false }
+        Self {
+            written,
+            cleaned: model::clean_path(written),
+            has_written: false,
+            has_cleaned: false,
+        }
     }
 
     fn observe(&mut self, key: &[u8]) {

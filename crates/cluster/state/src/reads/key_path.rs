@@ -11,7 +11,7 @@
 
 use std::borrow::Cow;
 
-use model::{Access, Permissions, Resource, Text};
+use model::{Access, Permissions, Resource, Text, clean_path};
 
 use crate::view::View;
 
@@ -22,7 +22,7 @@ impl View {
             permissions.unobserved().allows(Resource::Key, path, Access::Read)
                 && self.state().kv.get(path).is_some()
         };
-        match clean(path) {
+        match clean_path(path) {
             Some(key) if !key.is_empty() && !exists() => Cow::Owned(Text::from(key)),
             _ => Cow::Borrowed(path),
         }
@@ -34,69 +34,9 @@ impl View {
             permissions.allows_some(Resource::Key, path, Access::Read)
                 && self.state().kv.with_prefix(path).next().is_some()
         };
-        match clean(path) {
+        match clean_path(path) {
             Some(prefix) if !exists() => Cow::Owned(Text::from(prefix)),
             _ => Cow::Borrowed(path),
-        }
-    }
-}
-
-/// Removes empty, `.` and `..` segments from a path, but keeps a trailing slash. Returns `None` if the path is clean, or if
-/// it leads out of the key space.
-pub(crate) fn clean(path: &[u8]) -> Option<Vec<u8>> {
-    let is_clean = |segment: &[u8]| !matches!(segment, b"" | b"." | b"..");
-    let inner = path.strip_suffix(b"/").unwrap_or(path);
-    if path.is_empty() || inner.split(|byte| *byte == b'/').all(is_clean) {
-        return None;
-    }
-    let mut segments = Vec::new();
-    for segment in path.split(|byte| *byte == b'/') {
-        match segment {
-            b"" | b"." => {}
-            b".." => {
-                segments.pop()?;
-            }
-            _ => segments.push(segment),
-        }
-    }
-    let mut key = segments.join(&b'/');
-    if path.ends_with(b"/") && !key.is_empty() {
-        key.push(b'/');
-    }
-    Some(key)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::clean;
-
-    /// The results are those of Go's `path.Clean` for `/v1/kv/` and the path, with the trailing slash restored.
-    #[test]
-    fn cleans_paths_like_the_original() {
-        for (path, expected) in [
-            ("", None),
-            ("a", None),
-            ("a/", None),
-            ("a/b.c/..d/...", None),
-            ("/", Some("")),
-            ("//", Some("")),
-            ("/a", Some("a")),
-            ("//a/b", Some("a/b")),
-            ("/a/", Some("a/")),
-            ("a//b", Some("a/b")),
-            ("a//", Some("a/")),
-            ("a/./b", Some("a/b")),
-            ("a/.", Some("a")),
-            ("a/../b", Some("b")),
-            ("a/b/..", Some("a")),
-            ("a/b/../", Some("a/")),
-            ("a/..", Some("")),
-            ("..", None),
-            ("../catalog/nodes", None),
-            ("a/../../kv/b", None),
-        ] {
-            let clean = clean(path.as_bytes()).map(|key| String::from_utf8(key).unwrap());
-            assert_eq!(clean.as_deref(), expected, "{path}");
         }
     }
 }

@@ -40,7 +40,7 @@ fn healthy() -> Agent {
         hashicorp: Default::default(),
         generations: Vec::new(),
         uses_no_server: false,
-        stale_dns: None,
+        copies: crate::facts::Copies::default(),
         takeover: Ok(crate::facts::TakeoverPhase::Serving),
         upgrade: upgrade(true, &[]),
         gets_no_reports: false,
@@ -368,9 +368,26 @@ fn faults_beside_a_leader() {
             (
                 |it| {
                     let [since, oldest] = [30, 600].map(std::time::Duration::from_secs);
-                    it.stale_dns = Some(crate::facts::StaleDns { answers: 7, since, oldest });
+                    it.copies = crate::facts::Copies {
+                        dns_answers: 7,
+                        since,
+                        oldest,
+                        ..Default::default()
+                    };
                 },
                 "WARNING   dns: this agent's DNS answers are stale: 7 in the last 30 s, from data up to 10 min old",
+            ),
+            (
+                |it| it.copies.http_answers = 3,
+                "WARNING   copies: this agent's HTTP answers are stale: 3 in the last",
+            ),
+            (
+                |it| {
+                    it.copies
+                        .unfollowed
+                        .push(("a/".into(), crate::facts::FolderCause::TooLarge(1 << 20)))
+                },
+                "WARNING   copies: this agent keeps no current copy of the folder \"a/\" in offline.key_prefixes: it is too large",
             ),
             (
                 |it| it.security.is_dns_token_unknown = true,

@@ -223,6 +223,12 @@ pub struct Endpoint {
 }
 
 impl Endpoint {
+    /// Returns it as a candidate for another selection. Its health only decides which of its two weights it has.
+    pub fn as_candidate(&self) -> (&Arc<Node>, &Arc<Service>, bool) {
+        let is_passing = self.weight.unwrap_or(1) == self.service.weights().passing;
+        (&self.node, &self.service, is_passing)
+    }
+
     /// Creates the endpoint of an instance without critical checks.
     pub fn new(node: Arc<Node>, service: Arc<Service>, is_passing: bool) -> Self {
         let weights = service.weights();

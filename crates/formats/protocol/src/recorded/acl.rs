@@ -153,7 +153,13 @@ pub(super) fn parts() -> Messages {
     ];
     let exact = Policy::merge([Rule::exact(Resource::Key, "a", Access::List)], Access::Deny);
     let (ttl, expires_in) = (Duration::from_secs(12), Some(Duration::from_secs(13)));
-    let resolved = ResolvedToken { grant: Grant::Rules(exact), ttl, expires_in, accessor: None };
+    let resolved = ResolvedToken {
+        grant: Grant::Rules(exact),
+        ttl,
+        expires_in,
+        accessor: None,
+        server: model::ResolvingServer::default(),
+    };
     [
         encoded(each_variant!(AclOp {
             Bootstrap, TokenCreate, TokenUpdate, TokenClone, TokenDelete, TokensExpire,

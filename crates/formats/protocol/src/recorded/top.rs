@@ -41,6 +41,7 @@ pub(super) fn parts() -> Vec<(String, Format, Vec<u8>)> {
         ttl: Duration::from_secs(8),
         expires_in: None,
         accessor: Some(id(9)),
+        server: model::ResolvingServer::default(),
     };
     let source = Some(Source::Address([10, 0, 0, 1].into()));
     let save = SaveOptions { source, ..SaveOptions::default() };

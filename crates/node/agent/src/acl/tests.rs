@@ -5,6 +5,7 @@ use rpc::{
     SnapshotStream, WithMeta, WriteOptions,
 };
 
+use super::known::TOKENS_MAX;
 use super::*;
 
 mod outage;
@@ -20,6 +21,7 @@ struct State {
     response: Option<Result<Grant, Error>>,
     requests: Vec<Text>,
     expires_in: Option<Duration>,
+    server: model::ResolvingServer,
     /// Whether questions about tokens get no response.
     is_silent: bool,
     /// How the leader refuses reads.
@@ -46,7 +48,7 @@ impl Servers {
 
     fn tokens(&self, down_policy: DownPolicy) -> AclResolver {
         let (node, agent_master_token) = ("n1".into(), "master".into());
-        let config = Config { node, down_policy, agent_master_token, seed: 7, ..Config::default() };
+        let config = Config { node, down_policy, agent_master_token, ..Config::default() };
         AclResolver::enforced(config, Cluster::new(self.clone()))
     }
 }
@@ -59,7 +61,7 @@ impl Backend for Servers {
     ) -> BoxFuture<'static, Result<OperationResponse, Error>> {
         let mut state = self.state();
         assert_eq!(operation.name(), "ResolveRules");
-        let expires_in = state.expires_in;
+        let (expires_in, server) = (state.expires_in, state.server);
         state.requests.push(options.token);
         if state.is_silent {
             return Box::pin(std::future::pending());
@@ -72,6 +74,7 @@ impl Backend for Servers {
                     ttl: TTL,
                     expires_in,
                     accessor: None,
+                    server,
                 }))
             })
         })
@@ -247,7 +250,7 @@ async fn token_cache_is_bounded() {
         is_allowed(&tokens, "t0").await;
     }
     let inner = tokens.inner.as_ref().unwrap();
-    assert_eq!(inner.cache().tokens.len(), TOKENS_MAX);
+    assert_eq!(inner.cache().len(), TOKENS_MAX);
     servers.requests();
     is_allowed(&tokens, "t0").await;
     assert_eq!(servers.requests(), 0);

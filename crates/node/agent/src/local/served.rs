@@ -1,31 +1,26 @@
-//! What this agent knows better than an old answer of the servers: whether its own instances may be served.
+//! What this agent knows better than an old answer of the servers: its own services, and the results of its checks.
 
-use model::{Service, Text};
+use model::{Check, Service, Text};
 
 use super::LocalState;
 
 impl LocalState {
-    /// Whether an instance of this node is still registered at the same address and port, has the tag, and is healthy.
+    /// Returns the service with this id, whatever the rules of the caller are.
+    pub fn own_service(&self, id: &Text) -> Option<Service> {
+        let state = self.shared.state();
+        state.services.get(&id.to_lowercase()).map(|local| Service::clone(&local.service))
+    }
+
+    /// Returns the checks of the service with this id, or of the node for an empty one.
     ///
-    /// It is unhealthy if one of its checks or of the node's is critical, or with `only_passing` not passing. A check that was
-    /// resumed after a crash counts from its first result.
-    pub fn serves(&self, instance: &Service, tag: Option<&Text>, only_passing: bool) -> bool {
-        let (state, key) = (self.shared.state(), instance.id.to_lowercase());
-        let Some(service) = state.services.get(&key).map(|it| &it.service) else { return false };
-        let has_tag = |tag: &Text| {
-            // With an override, the catalog may have tags of which the agent hasn't heard.
-            service.enable_tag_override
-                || service.tags.iter().flatten().any(|it| it.to_lowercase() == tag.to_lowercase())
-        };
-        let fails = |key: &Text| {
-            let check =
-                state.checks.get(key).filter(|_| !state.is_status_unknown(key)).map(|it| &it.check);
-            check.is_some_and(|it| it.is_critical() || (only_passing && !it.is_passing()))
-        };
-        let checks = [state.keys_of_checks(&Text::default()), state.keys_of_checks(&key)];
-        service.name.to_lowercase() == instance.name.to_lowercase()
-            && (&service.address, service.port) == (&instance.address, instance.port)
-            && tag.is_none_or(has_tag)
-            && !checks.iter().flatten().any(fails)
+    /// A check that was resumed after a crash counts from its first result.
+    pub fn own_checks(&self, service_id: &Text) -> Vec<Check> {
+        let state = self.shared.state();
+        let keys = state.keys_of_checks(&service_id.to_lowercase());
+        let known = keys.iter().filter(|key| !state.is_status_unknown(key));
+        known
+            .filter_map(|key| state.checks.get(key))
+            .map(|local| Check::clone(&local.check))
+            .collect()
     }
 }

@@ -464,7 +464,7 @@ impl RunningTask {
             Err(error) => (Err(error), 0),
         };
         if !is_heartbeat && outcome.is_ok() {
-            self.shared.registrants_changed.notify_one();
+            self.shared.registrations_changed.notify_one();
         }
         if is_reload && outcome.is_ok() {
             self.schedule.request_comparison(now);
@@ -678,7 +678,7 @@ impl RunningTask {
             if self.batch_is_urgent {
                 waiter.batch = self.batch_number;
             }
-            self.shared.registrants_changed.notify_one();
+            self.shared.registrations_changed.notify_one();
             self.shared.changed.notify_waiters();
         }
         let awaited_since =

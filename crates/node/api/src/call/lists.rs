@@ -74,21 +74,21 @@ impl<C: FnOnce(Response) -> Response> ListRead<C> {
         }
         let listed = self.cluster.read_list(request, options, self.cache).await;
         // Boxed, so that rendering doesn't enlarge the future of each waiting query.
-        let (mut response, meta, age) = match listed.map_err(|error| fail(&error))? {
+        let (mut response, meta, is_cached) = match listed.map_err(|error| fail(&error))? {
             Listed::Own(WithMeta { response, meta }) => {
-                (Box::pin(show(response)).await?, meta, None)
+                (Box::pin(show(response)).await?, meta, false)
             }
             Listed::Subscribed(found) => {
-                let (meta, age) = (found.meta, found.age);
-                (Box::pin(share::<Q, F>(found, self.variant, fail, show)).await?, meta, age)
+                let (meta, is_cached) = (found.meta, found.is_cached);
+                (Box::pin(share::<Q, F>(found, self.variant, fail, show)).await?, meta, is_cached)
             }
         };
         if let Some(with_consistency) = self.with_consistency {
             response = with_consistency(response);
         }
-        if let Some(age) = age {
+        if is_cached {
             response.set_header("X-Cache", "HIT");
-            response.set_header("Age", age.as_secs());
+            response.set_header("Age", 0);
         }
         Ok(with_meta(response, &meta))
     }

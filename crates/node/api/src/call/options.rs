@@ -5,7 +5,8 @@ use std::time::Duration;
 use gocompat::GoDuration;
 use http_server::{Request, Response};
 use model::Text;
-use rpc::{Cluster, Consistency, OperateOptions, ReadOptions, WriteOptions};
+use rpc::copies::{Accepted, Interface};
+use rpc::{CacheControl, Cluster, Consistency, OperateOptions, ReadOptions, WriteOptions};
 
 use crate::call::Call;
 use crate::error::bad_request;
@@ -92,10 +93,23 @@ impl Call<'_> {
     }
 
     /// The handle for reads, which enforces `?max_stale` and `discovery_max_stale`.
+    ///
+    /// For the catalog and for keys it accepts the agent's copies, which decide by their settings whether the read gets one.
     pub(crate) fn read_cluster(&self) -> Cluster {
         let cluster = &self.api.cluster;
-        let limit = self.max_stale().ok().flatten().or_else(|| self.discovery_max_stale());
-        limit.map_or_else(|| cluster.clone(), |limit| cluster.with_max_stale(limit))
+        let (asked, configured) = (self.max_stale().ok().flatten(), self.discovery_max_stale());
+        let limit = asked.or(configured);
+        let cluster = limit.map_or_else(|| cluster.clone(), |limit| cluster.with_max_stale(limit));
+        let may_have_copy = self.is_discovery() || self.request.path().starts_with(b"/v1/kv/");
+        if !may_have_copy || self.query.is_on("leader") {
+            return cluster;
+        }
+        // With `offline.services`, the setting doesn't make a default read worse off.
+        let is_offline = || cluster.copies().is_some_and(|copies| copies.settings().services);
+        let cached = self.cache_control().and_then(CacheControl::age_max);
+        let limits = [asked, configured.filter(|_| !is_offline()), cached];
+        let age_max = limits.into_iter().flatten().min().unwrap_or(Duration::MAX);
+        cluster.accepting_copies(Accepted { interface: Interface::Http, age_max })
     }
 
     /// The value of `?max_stale`, if it is positive.

@@ -15,8 +15,13 @@ use testkit::FakeResponse;
 pub(crate) fn response(name: &str, meta: &Meta) -> FakeResponse {
     if let Some(rules) = name.strip_prefix("grant ") {
         let grant = crate::fixtures::grant(rules);
-        let resolved =
-            ResolvedToken { grant, ttl: Duration::ZERO, expires_in: None, accessor: None };
+        let resolved = ResolvedToken {
+            grant,
+            ttl: Duration::ZERO,
+            expires_in: None,
+            accessor: None,
+            server: model::ResolvingServer::default(),
+        };
         return FakeResponse::Operate(OperationResponse::Policy(Box::new(resolved)));
     }
     let written = |object| FakeResponse::Write(CommandResponse::Acl(object));

@@ -591,6 +591,7 @@ fn acl_resolver_with(grants: impl Iterator<Item = Grant>) -> ::agent::AclResolve
             ttl,
             expires_in: None,
             accessor: Some(model::Uuid::from_u128(7)),
+            server: model::ResolvingServer::default(),
         });
         fake.push_response(FakeResponse::Operate(OperationResponse::Policy(resolved)));
     }

@@ -130,12 +130,8 @@ impl Drop for InFlight<'_> {
 /// Selects the instances of one request from those of its batch.
 fn draw(found: &Found, lookup: &ServiceLookup) -> Found {
     let ServiceEndpoints { has_healthy, ref endpoints, has_names_below } = found.response;
-    let candidates = Shuffle::new(endpoints.len(), lookup.seed).map(|at| {
-        let endpoint = &endpoints[at];
-        // The health of an instance only decides which of its two weights it has.
-        let is_passing = endpoint.weight.unwrap_or(1) == endpoint.service.weights().passing;
-        (&endpoint.node, &endpoint.service, is_passing)
-    });
+    let order = Shuffle::new(endpoints.len(), lookup.seed);
+    let candidates = order.map(|at| endpoints[at].as_candidate());
     let drawn = lookup.select(candidates);
     let response = ServiceEndpoints { has_healthy, has_names_below, ..drawn };
     WithMeta { response, meta: found.meta }

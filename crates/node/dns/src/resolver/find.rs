@@ -7,8 +7,7 @@ use model::{
 
 use super::Resolver;
 use super::reads::Scope;
-use crate::answer::Query;
-use crate::copies::Selection;
+use crate::answer::{self, Query};
 use crate::found::Found;
 use crate::lookup::Lookup;
 
@@ -18,7 +17,37 @@ impl Resolver {
         &self,
         query: Query<'_>,
         lookup: &Lookup,
-        selection: Selection,
+        scope: Scope<'_>,
+    ) -> Result<Option<Found>, Error> {
+        match self.look_up(query, lookup, scope).await {
+            // A resolver that asks label by label (RFC 9156) has to get past such a name to those that have copies.
+            Err(error) if self.allow_stale && rpc::copies::is_outage(&error) => {
+                if !Box::pin(self.leads_to_other_names(lookup, scope)).await {
+                    return Err(error);
+                }
+                scope.note_stale();
+                Ok(Some(Found::EmptyNonTerminal))
+            }
+            result => result,
+        }
+    }
+
+    /// Whether a name is known to have names below it, without a server.
+    async fn leads_to_other_names(&self, lookup: &Lookup, scope: Scope<'_>) -> bool {
+        match lookup {
+            Lookup::Node { name, .. } => {
+                self.nodes(scope).await.is_some_and(|it| it.has_below(name))
+            }
+            Lookup::Service { name, tag: None, .. } => name.starts_with(b"_"),
+            Lookup::PreparedQuery { name, .. } => ends_with_protocol(name),
+            _ => false,
+        }
+    }
+
+    async fn look_up(
+        &self,
+        query: Query<'_>,
+        lookup: &Lookup,
         scope: Scope<'_>,
     ) -> Result<Option<Found>, Error> {
         let has_names_below = match lookup {
@@ -34,9 +63,9 @@ impl Resolver {
                     service: name.clone(),
                     tag: tag.clone(),
                     only_passing: self.only_passing,
-                    record_type: selection.record_type,
+                    record_type: answer::service_record_type(query.record_type),
                     prefer_wan: self.source(scope.datacenter).prefer_wan,
-                    limit: selection.limit,
+                    limit: self.limit(query),
                     seed: self.next_seed(),
                     port: port.clone(),
                 };
@@ -52,7 +81,7 @@ impl Resolver {
                 }
             }
             Lookup::PreparedQuery { name, .. } => {
-                let request = self.query_request(query, name, selection, scope);
+                let request = self.query_request(query, name, scope);
                 match self.read(request, scope).await? {
                     Err(Error::NotFound(_)) => {
                         ends_with_protocol(name) || self.has_longer_query(name, scope).await
@@ -82,20 +111,14 @@ impl Resolver {
         Ok(has_names_below.then_some(Found::EmptyNonTerminal))
     }
 
-    fn query_request(
-        &self,
-        query: Query<'_>,
-        name: &Text,
-        selection: Selection,
-        scope: Scope<'_>,
-    ) -> QueryExecute {
+    fn query_request(&self, query: Query<'_>, name: &Text, scope: Scope<'_>) -> QueryExecute {
         let options = ExecuteOptions {
             datacenter: self.source(scope.datacenter).datacenter.clone(),
             source: QuerySource { client: Some(query.client), ..self.source.clone() },
             // In prepared queries, 0 means no limit.
-            limit: selection.limit.max(1),
+            limit: self.limit(query).max(1),
             detail: ResultDetail::Endpoints {
-                record_type: selection.record_type,
+                record_type: answer::service_record_type(query.record_type),
                 translate_wan: self.zone.translate_wan_addrs,
                 reports_miss: true,
             },

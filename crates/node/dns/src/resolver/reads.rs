@@ -1,25 +1,21 @@
 //! The resolver's reads from the catalog: consistency, deadlines, and checks for empty non-terminals.
 
+use std::borrow::Cow;
 use std::net::IpAddr;
-use std::pin::{Pin, pin};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use futures::FutureExt as _;
 use model::subscription::{ListQuery, Rows};
 use model::{
     AddressLookup, AddressOwner, CatalogNodes, Error, HealthService, Node, NodeLookup, QueryList,
     ReverseLookup, ServiceEndpoints, ServiceLookup, Text, TypedRead, is_name_below,
 };
-use rpc::{Consistency, List, ReadOptions};
+use rpc::copies::is_outage;
+use rpc::{Cluster, Consistency, List, ReadOptions, WithMeta};
 
-use super::stale::Age;
 use super::{INSTANCES_MAX, Resolver};
-use crate::contact::{is_outage, silence};
 use crate::node_cache::{Network, NodeNames};
-
-/// The time without a leader from which a server's answers are stale.
-const STALE_AFTER: Duration = Duration::from_secs(5);
 
 /// The time for all reads of a request that may involve other datacenters, so that it is answered within a second.
 pub(super) const REMOTE_TIMEOUT: Duration = Duration::from_millis(900);
@@ -29,23 +25,15 @@ pub(super) const REMOTE_TIMEOUT: Duration = Duration::from_millis(900);
 pub(super) struct Scope<'a> {
     pub(super) datacenter: Option<&'a Text>,
     pub(super) deadline: Option<tokio::time::Instant>,
-    /// Where the age of old data is recorded, if the lookup can have a copy.
-    pub(super) age: Option<&'a Age>,
+    /// Set by a read that has got old data.
+    pub(super) is_stale: Option<&'a AtomicBool>,
 }
 
 impl Scope<'_> {
-    /// Waits for a response until the deadline.
-    async fn wait<T>(
-        self,
-        response: Pin<&mut impl Future<Output = Result<T, Error>>>,
-    ) -> Result<T, Error> {
-        let Some(deadline) = self.deadline else {
-            return response.await;
-        };
-        tokio::time::timeout_at(deadline, response).await.unwrap_or_else(|_| {
-            let from = self.datacenter.map_or("the servers".into(), |name| name.to_str_lossy());
-            Err(Error::Unavailable(format!("no response from {from} within {REMOTE_TIMEOUT:?}")))
-        })
+    pub(super) fn note_stale(self) {
+        if let Some(is_stale) = self.is_stale {
+            is_stale.store(true, Ordering::Relaxed);
+        }
     }
 }
 
@@ -64,26 +52,18 @@ fn is_due(last: &locks::Mutex<Option<tokio::time::Instant>>, interval: Duration)
 }
 
 impl Resolver {
-    /// Waits for a response until the deadline, or with `allow_stale` until the servers count as silent.
-    async fn wait<T>(
-        &self,
-        scope: Scope<'_>,
-        response: Pin<&mut impl Future<Output = Result<T, Error>>>,
-    ) -> Result<T, Error> {
-        let response = pin!(scope.wait(response));
-        let result = if self.allow_stale {
-            self.copies.contact().wait(response).await
-        } else {
-            response.await
-        };
-        result.inspect_err(|error| self.log_error(error))
+    fn cluster(&self, scope: Scope<'_>) -> Cow<'_, Cluster> {
+        match scope.deadline {
+            Some(deadline) => Cow::Owned(self.cluster.clone().with_deadline(deadline)),
+            None => Cow::Borrowed(&self.cluster),
+        }
     }
 
     fn log_error(&self, error: &Error) {
         // Silence is logged at its beginning and at its end.
+        let is_silent = self.cluster.copies().is_some_and(|copies| copies.are_servers_silent());
         let is_repeated = is_outage(error)
-            && (self.copies.contact().is_silent()
-                || !is_due(&self.outage_warned, OUTAGE_WARNING_INTERVAL));
+            && (is_silent || !is_due(&self.outage_warned, OUTAGE_WARNING_INTERVAL));
         if !is_repeated {
             tracing::warn!("cannot read from the catalog for a DNS request: {error}");
         }
@@ -91,43 +71,26 @@ impl Resolver {
 
     fn options(&self, scope: Scope<'_>) -> ReadOptions {
         ReadOptions {
-            token: self.copies.token(),
+            token: (self.token)(),
             datacenter: scope.datacenter.unwrap_or(&self.local_datacenter).clone(),
             consistency: if self.allow_stale { Consistency::Stale } else { Consistency::Default },
             ..ReadOptions::default()
         }
     }
 
-    /// Reads a list from the agent's subscription. Returns `None` if the servers have to be asked.
-    ///
-    /// They have to if they keep no subscription for it, or if an old list has nothing that `has_name`: that proves no absence.
+    /// Reads a list from the agent's subscription, with `use_cache`. Returns `None` if the servers have to be asked.
     async fn read_cached(
         &self,
-        query: ListQuery,
+        query: impl FnOnce() -> ListQuery,
         scope: Scope<'_>,
-        has_name: impl Fn(&Rows) -> bool,
     ) -> Result<Option<Arc<List>>, Error> {
-        let (cluster, mut options) =
-            (self.cluster.with_max_stale(self.max_stale), self.options(scope));
-        let mut read = Box::pin(async {
-            cluster.read_subscribed(&query, &mut options, self.cache).await.transpose()
-        });
-        let is_silent = self.copies.contact().is_silent();
-        let found = if is_silent {
-            read.now_or_never().ok_or_else(silence)??
-        } else {
-            self.wait(scope, read.as_mut()).await?
-        };
-        let Some(found) = found else { return Ok(None) };
-        let lost = found.age.filter(|age| is_silent || !age.is_zero());
-        if let Some((lost, age)) = lost.zip(scope.age) {
-            if !has_name(&found.list.rows) {
-                age.note_absence();
-                return Ok(None);
-            }
-            age.note(lost);
+        if self.cache.is_none() {
+            return Ok(None);
         }
-        Ok(Some(found.list))
+        let (cluster, query) = (self.cluster(scope), query());
+        let read = Box::pin(cluster.read_subscribed(&query, self.options(scope), self.cache));
+        let found = read.await.transpose().inspect_err(|error| self.log_error(error))?;
+        Ok(found.map(|found| found.list))
     }
 
     /// Looks up a node.
@@ -136,9 +99,7 @@ impl Resolver {
         request: NodeLookup,
         scope: Scope<'_>,
     ) -> Result<Option<Arc<Node>>, Error> {
-        if self.cache.is_some()
-            && let Some(list) =
-                self.read_cached(request.clone().into(), scope, |it| it.count() > 0).await?
+        if let Some(list) = self.read_cached(|| request.clone().into(), scope).await?
             && let Rows::Nodes(nodes) = &list.rows
         {
             return Ok(nodes.first().cloned());
@@ -152,14 +113,11 @@ impl Resolver {
         request: ServiceLookup,
         scope: Scope<'_>,
     ) -> Result<ServiceEndpoints, Error> {
-        let all = || HealthService {
-            service: request.service.clone(),
-            tag: request.tag.clone(),
-            passing_only: false,
+        let all = || {
+            let (service, tag) = (request.service.clone(), request.tag.clone());
+            HealthService { service, tag, passing_only: false }.into()
         };
-        let has_healthy = |rows: &Rows| matches!(rows, Rows::Instances(instances) if request.among(instances).has_healthy);
-        if self.cache.is_some()
-            && let Some(list) = self.read_cached(all().into(), scope, has_healthy).await?
+        if let Some(list) = self.read_cached(all, scope).await?
             && let Rows::Instances(instances) = &list.rows
         {
             return Ok(request.among(instances));
@@ -173,18 +131,7 @@ impl Resolver {
         if found.meta.is_filtered && found.response.endpoints.is_empty() {
             self.warn_of_token();
         }
-        Ok(self.note_age(found, scope))
-    }
-
-    /// Returns the response, and records its age if it is old.
-    fn note_age<T>(&self, found: rpc::WithMeta<T>, scope: Scope<'_>) -> T {
-        if self.allow_stale && found.meta.last_contact > STALE_AFTER {
-            match scope.age {
-                Some(age) => age.note(found.meta.last_contact),
-                None => self.stale_queries.increment(1),
-            }
-        }
-        found.response
+        Ok(note_age(found, scope))
     }
 
     /// Says now and then that ACLs make a service look absent.
@@ -197,31 +144,22 @@ impl Resolver {
         }
     }
 
-    /// Reads from the catalog, and again from the leader if the answer is older than `max_stale`.
-    pub(super) async fn read<Q: TypedRead + Clone>(
+    /// Reads from the catalog.
+    pub(super) async fn read<Q: TypedRead>(
         &self,
         request: Q,
         scope: Scope<'_>,
     ) -> Result<Q::Response, Error> {
-        self.read_with_meta(request, scope).await.map(|found| self.note_age(found, scope))
+        self.read_with_meta(request, scope).await.map(|found| note_age(found, scope))
     }
 
-    async fn read_with_meta<Q: TypedRead + Clone>(
+    async fn read_with_meta<Q: TypedRead>(
         &self,
         request: Q,
         scope: Scope<'_>,
-    ) -> Result<rpc::WithMeta<Q::Response>, Error> {
-        let mut options = self.options(scope);
-        loop {
-            let may_be_stale = options.consistency == Consistency::Stale;
-            let read = pin!(self.cluster.read(request.clone(), options.clone()));
-            let result = self.wait(scope, read).await?;
-            if !may_be_stale || result.meta.last_contact <= self.max_stale {
-                return Ok(result);
-            }
-            tracing::warn!("Query results too stale, re-requesting");
-            options.consistency = Consistency::Default;
-        }
+    ) -> Result<WithMeta<Q::Response>, Error> {
+        let result = self.cluster(scope).read(request, self.options(scope)).await;
+        result.inspect_err(|error| self.log_error(error))
     }
 
     /// Returns the node or service with an address; `None` if there is none or the catalog can't be read.
@@ -294,9 +232,18 @@ impl Resolver {
         let Some(name) = scope.datacenter.filter(|name| **name != local) else {
             return Ok(true);
         };
-        let listed = self.wait(scope, pin!(self.cluster.datacenters())).await?;
+        let listed = self.cluster(scope).datacenters().await;
+        let listed = listed.inspect_err(|error| self.log_error(error))?;
         Ok(listed.is_some_and(|names| names.contains(name)))
     }
+}
+
+/// Returns the response, and notes whether it is old.
+fn note_age<T>(found: WithMeta<T>, scope: Scope<'_>) -> T {
+    if found.meta.is_old {
+        scope.note_stale();
+    }
+    found.response
 }
 
 /// Whether nodes may be readable although a [`ReverseLookup`] failed. Before version 8 of the ACLs, they need no token.

@@ -25,6 +25,8 @@ pub(crate) struct State {
     pub(crate) nodes: Vec<Arc<model::Node>>,
     pub(crate) instances: Vec<(Endpoint, &'static str)>,
     queries: Vec<Query>,
+    /// How far the index of all responses is above 1.
+    pub(crate) index: u64,
     /// The staleness that followers report.
     pub(crate) last_contact: Duration,
     /// What each miss says about the names below it; `None` as with HashiCorp's servers.
@@ -105,8 +107,10 @@ impl Catalog {
         let mut state = self.state();
         let on = state.nodes.iter().find(|it| it.name == node).cloned();
         let mut words = name.split(',');
+        let name = Text::from(words.next().unwrap());
         let service = Service {
-            name: Text::from(words.next().unwrap()),
+            id: name.clone(),
+            name,
             tags: Some(words.map(Text::from).collect()),
             address: Text::from(address),
             port,
@@ -171,6 +175,10 @@ impl State {
             }
             ReadRequest::QueryExecute(question) => {
                 ReadResponse::QueryExecute(self.execute(question))
+            }
+            // None of the queries has conditions.
+            ReadRequest::QueryExplain(_) => {
+                ReadResponse::QueryExplain(Ok(model::ExplainedQuery(Arc::default())))
             }
             other => panic!("unexpected request: {other:?}"),
         })
@@ -269,10 +277,10 @@ impl Backend for Catalog {
             let is_stale = options.consistency == rpc::Consistency::Stale;
             let answer = state.answer(&question, &options);
             let meta = Meta {
-                index: 1,
+                index: 1 + state.index,
                 last_contact: if is_stale { state.last_contact } else { Duration::ZERO },
                 known_leader: true,
-                is_filtered: false,
+                ..Meta::default()
             };
             state.requests.push((question, options));
             answer.map(|answer| WithMeta { response: answer, meta })

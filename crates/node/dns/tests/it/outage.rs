@@ -5,11 +5,13 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dns::{Config, Copies, CopiesFile, Host, Responder};
+use dns::{Config, Responder};
 use futures::FutureExt as _;
+use futures::future::BoxFuture;
 use hickory_proto::op::Message;
-use locks::{Mutex, MutexGuard, watch};
-use model::{Error, Service, Text};
+use locks::{Mutex, MutexGuard};
+use model::{Access, Check, Error, LastPurges, Permissions, Policy, Service, Text};
+use rpc::copies::{Copies, CopiesFile, Host, Member, Presence, Rights, Settings};
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
@@ -19,27 +21,69 @@ use crate::client::{query, show};
 
 const NEVER: Duration = Duration::from_secs(3600);
 
+/// The time for the lookups that complete the copies.
+const MOMENT: Duration = Duration::from_millis(10);
+
 /// What the agent knows by itself.
 #[derive(Default)]
 struct Knowledge {
-    token: Text,
     has_token_ended: bool,
+    is_token_denied: bool,
     is_check_failing: bool,
+    has_lost_tags: bool,
+    /// Whether gossip has failed the node `a.b`.
+    is_other_dead: bool,
 }
 
-#[derive(Clone, Default)]
-struct Machine(Arc<Mutex<Knowledge>>);
+#[derive(Clone)]
+struct Machine {
+    knowledge: Arc<Mutex<Knowledge>>,
+    catalog: Catalog,
+}
 
 impl Host for Machine {
-    fn serves(&self, _: &Service, _: Option<&Text>, _: bool) -> bool {
-        !self.0.lock().is_check_failing
+    fn rights(&self, _: &Text) -> Option<Rights> {
+        let Knowledge { has_token_ended, is_token_denied, .. } = *self.knowledge.lock();
+        let access = if is_token_denied { Access::Deny } else { Access::Read };
+        let permissions = Permissions::limited(Policy::new([], access), true);
+        let version = u64::from(is_token_denied);
+        (!has_token_ended).then_some(Rights { permissions, version, needs_list: false })
     }
 
-    fn trusts(&self, _: &Text) -> bool {
-        !self.0.lock().has_token_ended
+    fn refresh(&self, _: &Text) -> BoxFuture<'static, Result<Duration, Error>> {
+        Box::pin(async { Ok(NEVER) })
     }
 
-    fn note_answer(&self) {}
+    fn purges(&self) -> Option<LastPurges> {
+        None
+    }
+
+    fn own_tokens(&self) -> Vec<Text> {
+        Vec::new()
+    }
+
+    fn own_service(&self, id: &Text) -> Option<Service> {
+        let instances = self.catalog.state().instances.clone();
+        let (own, _) =
+            instances.iter().find(|(it, _)| it.node.name == "own" && it.service.id == *id)?;
+        let tags = own.service.tags.clone().filter(|_| !self.knowledge.lock().has_lost_tags);
+        Some(Service { tags, ..Service::clone(&own.service) })
+    }
+
+    fn own_checks(&self, _: &Text) -> Vec<Check> {
+        let status = if self.knowledge.lock().is_check_failing { "critical" } else { "passing" };
+        vec![Check { status: status.into(), ..Check::default() }]
+    }
+
+    fn members(&self) -> Vec<Member> {
+        let is_dead = self.knowledge.lock().is_other_dead;
+        let member = |name: &str| {
+            let presence =
+                if is_dead && name == "a.b" { Presence::Failed } else { Presence::Alive };
+            Member { name: name.into(), presence, is_server: false }
+        };
+        ["own", "a.b", "third"].map(member).into()
+    }
 
     fn origin(&self) -> Option<String> {
         None
@@ -57,17 +101,16 @@ struct Agent {
 
 impl Agent {
     fn start(catalog: &Catalog, config: Config, file: Option<&Path>) -> Self {
-        let (config, machine) = (Config { node: "own".into(), ..config }, Machine::default());
+        let machine = Machine { knowledge: Arc::default(), catalog: catalog.clone() };
         let file = file.map(|path| CopiesFile { path: path.to_owned(), cluster: Vec::new() });
-        let holder = machine.clone();
-        let token = Box::new(move || holder.0.lock().token.clone());
-        let copies =
-            Copies::open(file, token, Box::new(machine.clone()), model::MemoryShares::default());
+        let settings =
+            Settings { node: "own".into(), datacenter: "dc1".into(), file, ..Settings::default() };
+        let cluster = catalog.cluster();
+        let copies = Copies::open(settings, &cluster, Box::new(machine.clone()));
         let (stop, stopped) = oneshot::channel();
-        let settings = watch::channel(config.clone()).1;
-        let upkeep = copies.clone().run(settings, catalog.cluster(), stopped.map(drop).boxed());
-        let responder = Responder::with_copies(config, catalog.cluster(), copies.clone());
-        Self { responder, copies, machine, stop, upkeep: tokio::spawn(upkeep) }
+        let upkeep = tokio::spawn(copies.clone().run(stopped.map(drop).boxed()));
+        let responder = Responder::new(Config { node: "own".into(), ..config }, cluster);
+        Self { responder, copies, machine, stop, upkeep }
     }
 
     async fn stop(self) {
@@ -76,7 +119,7 @@ impl Agent {
     }
 
     fn knows(&self) -> MutexGuard<'_, Knowledge> {
-        self.machine.0.lock()
+        self.machine.knowledge.lock()
     }
 
     async fn datagram(&self, question: &str) -> Vec<u8> {
@@ -129,6 +172,9 @@ async fn ask_all(agent: &Agent, head: &str) {
     for (question, answers) in NAMES {
         assert_eq!(agent.ask(question).await, format!("{head}{answers}"), "{question}");
     }
+    if head == "noerror" {
+        sleep(MOMENT).await;
+    }
 }
 
 #[tokio::test(start_paused = true)]
@@ -139,7 +185,7 @@ async fn only_the_first_lookup_waits_for_silent_servers() {
         let agent = Agent::start(&catalog, Config::default(), None);
         ask_all(&agent, "noerror").await;
         assert_eq!(agent.ask(unknown.0).await, "nxdomain");
-        assert_eq!(agent.copies.stale_answers(), None);
+        assert_eq!(agent.copies.old_answers(), None);
 
         catalog.state().latency = NEVER;
         let (answer, took) = agent.timed(first).await;
@@ -156,12 +202,12 @@ async fn only_the_first_lookup_waits_for_silent_servers() {
             assert_eq!(agent.ask("A.B.node.dc1.consul A").await, "noerror ede=3 10.0.0.2");
             assert_eq!(start.elapsed(), Duration::ZERO, "{first}");
         }
-        assert!(agent.copies.stale_answers().unwrap().count >= 22);
+        assert!(agent.copies.old_answers().unwrap().dns >= 18);
 
         // Their return is noticed without a lookup.
         catalog.state().latency = Duration::ZERO;
         sleep(Duration::from_secs(1)).await;
-        assert_eq!(agent.copies.stale_answers(), None);
+        assert_eq!(agent.copies.old_answers(), None);
         assert_eq!(agent.ask(unknown.0).await, "nxdomain");
         ask_all(&agent, "noerror").await;
         agent.stop().await;
@@ -251,13 +297,12 @@ async fn another_instance_of_a_leaderless_server_replaces_one_that_fails_here() 
 async fn a_copy_ends_with_its_name_and_with_the_token() {
     /// What happens before the last lookups that a server answers, and whether another name's copy ends too.
     type Case = (&'static str, fn(&Catalog, &Agent), bool);
-    let cases: [Case; 6] = [
+    let cases: [Case; 5] = [
         ("the name is gone", |it, _| it.state().instances.clear(), false),
         ("it is denied", |it, _| it.state().refusal = Some(Error::PermissionDenied), false),
-        ("the data is too old", |it, _| it.state().last_contact = 73 * NEVER, false),
         ("the token is refused", |it, _| it.state().refusal = Some(Error::AclNotFound), true),
         ("it has ended", |_, it| it.knows().has_token_ended = true, true),
-        ("it is replaced", |_, it| it.knows().token = "new".into(), true),
+        ("its rules deny all", |_, it| it.knows().is_token_denied = true, true),
     ];
     for (case, change, ends_all) in cases {
         let catalog = catalog();
@@ -294,11 +339,10 @@ async fn copies_outlast_a_restart_unless_allow_stale_is_off() {
         assert_eq!(agent.ask("a.b.node.consul A").await, expected);
     }
     agent.stop().await;
-    assert!(!path.exists());
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_file_is_written_once_a_minute_and_when_an_outage_begins() {
+async fn the_file_is_written_for_a_new_name_once_a_minute_for_rows_and_when_an_outage_begins() {
     let (catalog, dir) = (catalog(), tempfile::tempdir().unwrap());
     let path = dir.path().join("copies");
     let agent = Agent::start(&catalog, Config::default(), Some(&path));
@@ -306,15 +350,96 @@ async fn the_file_is_written_once_a_minute_and_when_an_outage_begins() {
         sleep(Duration::from_secs(seconds)).await;
         std::fs::remove_file(&path).is_ok()
     };
-    agent.ask("job.service.consul A").await;
-    assert!(is_written_within(2).await);
-    agent.ask("job.service.consul A").await;
-    assert!(!is_written_within(55).await);
-    assert!(is_written_within(10).await);
-    agent.ask("job.service.consul A").await;
-    catalog.state().latency = NEVER;
-    agent.ask("job.service.consul A").await;
-    assert!(is_written_within(2).await);
     assert!(!is_written_within(200).await);
+    agent.ask("a.b.node.consul A").await;
+    assert!(is_written_within(4).await);
+    catalog.state().index += 1;
+    agent.ask("a.b.node.consul A").await;
+    assert!(!is_written_within(50).await);
+    assert!(is_written_within(15).await);
+    agent.ask("a.b.node.consul A").await;
+    catalog.state().latency = NEVER;
+    agent.ask("a.b.node.consul A").await;
+    assert!(is_written_within(2).await);
+    assert!(!is_written_within(1000).await);
     agent.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_name_that_was_asked_for_one_type_answers_all() {
+    let catalog = catalog();
+    catalog.node("six", "2001:db8::6").service("six", "web", "", 80);
+    let agent = Agent::start(&catalog, Config::default(), None);
+    for name in ["web.service", "shop.query", "job.service"] {
+        agent.ask(&format!("{name}.consul A")).await;
+    }
+    sleep(MOMENT).await;
+    catalog.state().is_down = true;
+    for (question, answers) in [
+        ("web.service.consul AAAA", " 2001:db8::6"),
+        ("shop.query.consul AAAA", " 2001:db8::6"),
+        ("job.service.consul AAAA", ""),
+        ("job.service.consul SRV", " own.node.dc1.consul."),
+    ] {
+        assert_eq!(agent.ask(question).await, format!("noerror ede=3{answers}"), "{question}");
+    }
+    agent.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_instance_that_a_later_lookup_has_lacked_stays_out() {
+    let catalog = catalog();
+    let agent = Agent::start(&catalog, Config::default(), None);
+    ask_all(&agent, "noerror").await;
+    catalog.state().instances.retain(|(it, _)| it.node.name == "own");
+    catalog.state().index += 1;
+    agent.ask("web.service.consul A").await;
+    catalog.state().is_down = true;
+    assert_eq!(agent.ask("web.service.consul SRV").await, "noerror ede=3 own.node.dc1.consul.");
+    agent.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn old_data_lacks_dead_machines_and_own_instances_without_their_tag() {
+    let catalog = catalog();
+    catalog.service("a.b", "far", "", 80);
+    let agent = Agent::start(&catalog, Config::default(), None);
+    agent.ask("far.service.consul A").await;
+    ask_all(&agent, "noerror").await;
+    catalog.state().is_down = true;
+    for (is_other_dead, has_lost_tags, question, expected) in [
+        (true, false, "web.service.consul A", "noerror ede=3 10.0.0.1"),
+        (true, false, "shop.query.consul A", "noerror ede=3 10.0.0.1"),
+        (true, false, "far.service.consul A", "noerror ede=3 10.0.0.2"),
+        (true, false, "web.service.dc2.consul A", "noerror ede=3 10.0.0.1 10.0.0.2"),
+        (false, true, "v1.web.service.consul A", "servfail"),
+        (false, true, "web.service.consul A", "noerror ede=3 10.0.0.1 10.0.0.2"),
+        (false, true, "shop.query.consul A", "noerror ede=3 10.0.0.1 10.0.0.2"),
+    ] {
+        *agent.knows() = Knowledge { is_other_dead, has_lost_tags, ..Knowledge::default() };
+        sleep(Duration::from_secs(1)).await;
+        assert_eq!(agent.ask(question).await, expected, "{question}");
+    }
+    agent.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_server_without_a_leader_replaces_a_copy_only_with_newer_data() {
+    for (index, expected) in [(4, "10.0.0.1 10.0.0.2"), (6, "10.0.0.1")] {
+        let catalog = catalog();
+        catalog.state().index = 5;
+        let agent = Agent::start(&catalog, Config::default(), None);
+        ask_all(&agent, "noerror").await;
+        catalog.state().instances.retain(|(it, _)| it.node.name == "own");
+        catalog.state().last_contact = Duration::from_secs(60);
+        catalog.state().index = index;
+        for is_down in [false, true] {
+            catalog.state().is_down = is_down;
+            assert_eq!(
+                agent.ask("web.service.consul A").await,
+                format!("noerror ede=3 {expected}")
+            );
+        }
+        agent.stop().await;
+    }
 }

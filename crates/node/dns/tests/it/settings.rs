@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dns::{Config, Copies, Listener, SoaTimes};
+use dns::{Config, Listener, SoaTimes};
 use locks::watch;
 use model::Text;
 
@@ -85,7 +85,7 @@ async fn new_settings_apply_while_the_server_runs() {
     let server = TestServer::start(listener, |listener, stopped| {
         listener.serve_reloading(
             receiver,
-            Copies::without_agent(Text::default()),
+            std::sync::Arc::new(Text::default),
             catalog.cluster(),
             stopped,
         )

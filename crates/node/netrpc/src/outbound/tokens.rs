@@ -60,7 +60,13 @@ pub(super) async fn resolve(
     let is_foreign = datacenter != options.datacenter;
     let lookup = Lookup::new(server, options, is_foreign);
     let resolved = |grant, expires_in, accessor| {
-        Ok(ResolvedToken { grant, ttl: server.shared.config.token_ttl, expires_in, accessor })
+        Ok(ResolvedToken {
+            grant,
+            ttl: server.shared.config.token_ttl,
+            expires_in,
+            accessor,
+            server: model::ResolvingServer::default(),
+        })
     };
     let Linked { token, roles, policies, .. } = match lookup.run().await {
         Ok(linked) => linked,

@@ -2,7 +2,7 @@
 //!
 //! `fixtures/data/README.md` describes the moments of each archive, and their `recorded.json`.
 
-use cluster::{Agent, Dig, TIMEOUT, sh, wait_until};
+use cluster::{Agent, TIMEOUT, sh, wait_until};
 use serde_json::{Value, json};
 
 use super::VOLATILE_FIELDS;
@@ -285,14 +285,12 @@ fn a_cluster_is_rebuilt_from_a_store_of_release_0_7_0() {
 }
 
 #[test]
-fn a_client_agent_without_servers_answers_from_the_dns_copies_of_release_0_7_0() {
-    let Some(dig) = Dig::find() else { return };
+fn a_client_agent_removes_the_dns_copies_of_release_0_7_0() {
     with_moment(RELEASE_0_7_0, "cluster", |moment| {
         let client = moment.recording.start("c4");
-        let dig = dig.with_server(client.spec.dns());
-        wait_until(TIMEOUT, "the copy answers", || {
-            let reply = dig.query("db.service.consul");
-            (reply.data() == ["A 192.0.2.1"]).then_some(()).ok_or_else(|| reply.to_string())
+        let path = client.data_dir().join("dns-copies");
+        wait_until(TIMEOUT, "the file is gone", || {
+            (!path.exists()).then_some(()).ok_or("it exists".to_owned())
         });
     });
 }

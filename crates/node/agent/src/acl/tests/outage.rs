@@ -1,5 +1,6 @@
-//! Heartbeats and DNS's token without servers, across restarts.
+//! The rights of tokens without servers, across restarts.
 
+use std::collections::BTreeMap;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
@@ -8,9 +9,10 @@ use tempfile::TempDir;
 use tokio::task::JoinHandle;
 
 use super::*;
+use crate::acl::records::Record;
 use crate::definition::ServiceDefinition;
 use crate::local::mock_servers::MockServers;
-use crate::local::{Definitions, LocalConfig, LocalState};
+use crate::local::{Definitions, LocalConfig, LocalState, Subject};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -53,9 +55,13 @@ impl Run {
     }
 
     async fn may_change(&self, token: &str, service: &str) -> Result<bool, Error> {
-        let registrant = self.local.registrant_of_service(&service.into());
-        let authorization = self.tokens.resolve_for(&token.into(), registrant).await?;
+        let subject = Some(Subject::Service(service.into()));
+        let authorization = self.tokens.resolve_for(&token.into(), subject).await?;
         Ok(authorization.allows(Resource::Service, service.as_bytes(), Access::Write))
+    }
+
+    fn has_rights(&self, token: &str) -> bool {
+        self.tokens.last_rights(&token.into()).is_some()
     }
 
     /// Sends a read that the servers refuse, because they don't know its token.
@@ -75,30 +81,42 @@ impl Drop for Run {
 }
 
 /// Waits for the disk, which the paused clock doesn't do.
-async fn until_saved(dir: &Path, condition: impl Fn(&BTreeMap<Name, Record>) -> bool) {
+async fn until_saved(dir: &Path, condition: impl Fn(&BTreeMap<TokenHash, Record>) -> bool) {
     let began = std::time::Instant::now();
-    while !condition(&Folder::within(dir).load()) {
+    while !condition(&Folder::within(dir).load(b"")) {
         assert!(began.elapsed() < 60 * SECOND, "the records are not saved");
         tokio::time::sleep(Duration::from_micros(100)).await;
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn after_a_restart_without_servers_a_token_may_change_only_what_it_has_registered() {
+async fn after_a_restart_without_servers_each_served_token_has_its_last_rights() {
     let servers = Servers::default();
     let (run, dir) = Run::first(&servers, DownPolicy::ExtendCache).await;
+    let rule = (Resource::Service, Text::from("job"), Access::Write);
+    servers.respond_with(Grant::Rules(Policy::new([rule], Access::Deny)));
+    assert_eq!(run.may_change("job", "job").await, Ok(true));
+    run.local.deregister_service("db".into()).await.unwrap();
+    until_saved(dir.path(), |records| records.len() == 4).await;
+    let version = run.tokens.last_rights(&"job".into()).unwrap().version;
     drop(run);
     servers.fail(Error::NoServers);
     let run = Run::start(&servers, dir.path(), DownPolicy::ExtendCache).await;
-    for (token, service, expected) in
-        [("app", "web", true), ("app", "db", false), ("dns", "web", false), ("", "web", false)]
-    {
+    for (token, service, expected) in [
+        ("app", "web", true),
+        ("other", "db", true),
+        ("job", "job", true),
+        ("job", "web", false),
+        ("never seen", "web", false),
+    ] {
         assert_eq!(run.may_change(token, service).await, Ok(expected), "{token} {service}");
+        let authorization = run.tokens.resolve(&token.into()).await.unwrap();
+        let may_register =
+            authorization.allows(Resource::Service, service.as_bytes(), Access::Write);
+        assert_eq!(may_register, expected, "{token} {service}");
     }
-    let elsewhere = run.tokens.resolve(&"app".into()).await.unwrap();
-    assert!(!elsewhere.allows(Resource::Service, b"web", Access::Read));
-    assert!(run.tokens.is_known_valid(&"dns".into()));
-    assert!(!run.tokens.is_known_valid(&"never seen".into()));
+    assert_eq!(run.tokens.last_rights(&"job".into()).unwrap().version, version);
+    assert!(run.has_rights("dns") && !run.has_rights("never seen"));
     assert!(!run.tokens.has_ended(&"dns".into()) && !run.tokens.has_ended(&"never seen".into()));
     drop(run);
     let run = Run::start(&servers, dir.path(), DownPolicy::Deny).await;
@@ -132,12 +150,12 @@ async fn the_end_of_a_token_is_on_disk_before_any_request_reveals_it() {
         run.refused_read(&servers, "dns", "").await;
         // A local token is unknown in other datacenters.
         run.refused_read(&servers, "other", "dc2").await;
-        assert!(!run.tokens.is_known_valid(&"dns".into()));
+        assert!(!run.has_rights("dns"));
         drop(run);
         let run = Run::start(&servers, dir.path(), down_policy).await;
         assert_eq!(run.may_change("app", "web").await, Err(Error::AclNotFound));
         assert_eq!(run.tokens.resolve(&"app".into()).await.unwrap_err(), Error::AclNotFound);
-        assert!(!run.tokens.is_known_valid(&"dns".into()));
+        assert!(!run.has_rights("dns"));
         assert!(run.tokens.has_ended(&"dns".into()));
         assert_eq!(run.may_change("other", "db").await, Ok(true));
     }
@@ -156,11 +174,10 @@ async fn only_the_leader_brings_back_a_token_that_has_ended() {
     }
     tokio::time::sleep(5 * SECOND).await;
     servers.state().read_error = None;
-    run.tokens.note_accepted();
-    tokio::time::sleep(5 * SECOND).await;
-    assert!(run.tokens.is_known_valid(&"dns".into()));
+    run.tokens.refresh(&"dns".into()).await.unwrap();
+    assert!(run.has_rights("dns"));
     assert_eq!(run.may_change("app", "web").await, Ok(true));
-    until_saved(dir.path(), |records| !records.values().any(Record::has_ended)).await;
+    until_saved(dir.path(), |records| !records.values().any(|it| *it == Record::Ended)).await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -170,8 +187,9 @@ async fn a_lost_permission_stays_lost_after_a_restart() {
     servers.respond_with(readers());
     tokio::time::advance(TTL).await;
     assert_eq!(run.may_change("app", "web").await, Ok(false));
-    let (name, web) = (Name::of(&"app".into()), Subject::Service("web".into()));
-    until_saved(dir.path(), |records| !records[&name].covers(&web)).await;
+    let hash = TokenHash::of(b"app");
+    let has_lost = |record: &Record| matches!(record, Record::Valid(it) if it.grant == readers());
+    until_saved(dir.path(), |records| has_lost(&records[&hash])).await;
     drop(run);
     servers.fail(Error::NoServers);
     let run = Run::start(&servers, dir.path(), DownPolicy::ExtendCache).await;
@@ -185,48 +203,77 @@ async fn an_expired_or_damaged_record_grants_nothing() {
     let (run, dir) = Run::first(&servers, DownPolicy::ExtendCache).await;
     drop(run);
     servers.fail(Error::NoServers);
-    let files = std::fs::read_dir(dir.path().join("known-tokens")).unwrap();
-    for path in Vec::from_iter(files.map(|it| it.unwrap().path())) {
-        assert_eq!(path.metadata().unwrap().permissions().mode() & 0o777, 0o600);
-        let mut record: serde_json::Value =
-            std::fs::read_to_string(&path).unwrap().parse().unwrap();
+    let folder = Folder::within(dir.path());
+    let expired = folder.load(b"").into_iter().map(|(hash, mut record)| {
+        let Record::Valid(valid) = &mut record else { panic!("{record:?}") };
         // The time passes while the agent is stopped.
-        record["Expires"] = (record["Expires"].as_u64().unwrap() - 200_000).into();
-        let text = if record["Services"][0] == "db" { "{".to_owned() } else { record.to_string() };
-        std::fs::write(path, text).unwrap();
-    }
+        valid.expires = Some(valid.expires.unwrap() - 200_000);
+        (hash, Some(record))
+    });
+    folder.save(expired).unwrap();
+    let damaged = record_path(dir.path(), "other").with_extension("rules");
+    assert_eq!(damaged.metadata().unwrap().permissions().mode() & 0o777, 0o600);
+    std::fs::write(damaged, "{").unwrap();
     let run = Run::start(&servers, dir.path(), DownPolicy::ExtendCache).await;
     assert_eq!(run.may_change("app", "web").await, Err(Error::AclNotFound));
-    assert!(!run.tokens.is_known_valid(&"dns".into()));
+    assert!(!run.has_rights("dns"));
     assert_eq!(run.may_change("other", "db").await, Ok(false));
 }
 
-#[tokio::test(start_paused = true)]
-async fn a_record_ends_with_the_last_registration_of_its_token() {
-    let servers = Servers::default();
-    let (run, dir) = Run::first(&servers, DownPolicy::ExtendCache).await;
-    run.local.deregister_service("db".into()).await.unwrap();
-    until_saved(dir.path(), |records| !records.contains_key(&Name::of(&"other".into()))).await;
+fn record_path(dir: &Path, token: &str) -> std::path::PathBuf {
+    let hash = TokenHash::of(token.as_bytes());
+    dir.join("known-tokens").join(data_encoding::HEXLOWER.encode(&hash.0))
 }
 
 #[tokio::test(start_paused = true)]
-async fn without_servers_each_registrant_of_a_name_reads_its_health_and_no_other() {
+async fn a_record_ends_days_after_its_last_use_unless_the_agent_holds_its_token() {
     let servers = Servers::default();
     let (run, dir) = Run::first(&servers, DownPolicy::ExtendCache).await;
+    run.may_change("visitor", "web").await.unwrap();
+    until_saved(dir.path(), |records| records.len() == 4).await;
     drop(run);
+    let folder = Folder::within(dir.path());
+    let aged = folder.load(b"").into_iter().map(|(hash, mut record)| {
+        let Record::Valid(valid) = &mut record else { panic!("{record:?}") };
+        valid.used -= 4 * 24 * 3600;
+        (hash, Some(record))
+    });
+    folder.save(aged).unwrap();
+    let run = Run::start(&servers, dir.path(), DownPolicy::ExtendCache).await;
+    until_saved(dir.path(), |records| records.len() == 3).await;
+    assert!(run.has_rights("app") && !run.has_rights("visitor"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_record_of_release_0_7_0_allows_what_its_token_had_registered() {
+    let (servers, dir) = (Servers::default(), tempfile::tempdir().unwrap());
+    let path = record_path(dir.path(), "app");
+    std::fs::create_dir_all(path.parent().unwrap()).unwrap();
+    std::fs::write(&path, r#"{"Expires":null,"Node":false,"Services":["web"]}"#).unwrap();
     servers.fail(Error::NoServers);
     let run = Run::start(&servers, dir.path(), DownPolicy::ExtendCache).await;
-    for id in ["a", "z"] {
-        let service = Service { id: id.into(), name: "web".into(), ..Service::default() };
-        let definition = ServiceDefinition { service, checks: Vec::new(), token: id.into() };
-        run.local.register_service(definition).await.unwrap();
-    }
-    for (token, name, count) in [("app", "web", Some(3)), ("app", "db", None), ("dns", "web", None)]
-    {
-        let registrants = run.local.registrants_of_name(&name.into());
-        let authorization = run.tokens.resolve_for_any(&token.into(), registrants).await.unwrap();
-        let local = run.local.authorized_as(authorization);
-        assert_eq!(local.services_named(&name.into()).ok().map(|it| it.len()), count);
-        assert!(!matches!(local.service_health(&"db".into()), Ok(Some(_))));
+    assert_eq!(run.may_change("app", "web").await, Ok(true));
+    assert_eq!(run.may_change("app", "web2").await, Ok(false));
+    servers.respond_with(Grant::Everything);
+    until_saved(dir.path(), |_| !path.exists()).await;
+    assert_eq!(run.may_change("app", "web2").await, Ok(true));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_server_without_a_leader_brings_back_no_earlier_rules() {
+    let servers = Servers::default();
+    let tokens = servers.tokens(DownPolicy::ExtendCache);
+    for (index, lacks_leader, grant, may_write) in [
+        (20, false, readers(), false),
+        (10, true, Grant::Everything, false),
+        (30, true, Grant::Everything, true),
+        // A cluster that was rebuilt.
+        (5, false, readers(), false),
+    ] {
+        servers.state().server =
+            model::ResolvingServer { index, lacks_leader, ..Default::default() };
+        servers.respond_with(grant);
+        tokio::time::advance(TTL).await;
+        assert_eq!(is_allowed(&tokens, "t").await, (true, may_write), "{index}");
     }
 }

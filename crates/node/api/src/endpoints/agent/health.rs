@@ -20,7 +20,7 @@ pub(crate) fn service(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let wait = call.bounded_wait(call.index_and_wait()?.1);
     let (pretty, format) = (call.pretty(), call.row_format());
     // The token may lose its permission during the wait, so it is resolved again.
-    let [before, after] = [(); 2].map(|()| call.local_for(LocalState::registrant_of_service));
+    let [before, after] = [(); 2].map(|()| call.local_for(LocalState::subject_of_service));
     Ok(ResponseFuture::new(async move {
         let find = |local: &LocalState| {
             let service = local.service(&id).map_err(|error| cluster_error(&error))?;
@@ -42,7 +42,7 @@ pub(crate) fn service(call: Call<'_>) -> Result<ResponseFuture, Response> {
 /// Returns the health of one instance, also as the status code.
 pub(crate) fn by_id(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let id = Text::from(call.required_path_param("Missing serviceID")?);
-    let (local, is_text) = (call.local_for(LocalState::registrant_of_service), wants_text(&call));
+    let (local, is_text) = (call.local_for(LocalState::subject_of_service), wants_text(&call));
     let (pretty, format) = (call.pretty(), call.row_format());
     Ok(ResponseFuture::new(async move {
         let health = local.await?.service_health(&id).map_err(|error| cluster_error(&error))?;

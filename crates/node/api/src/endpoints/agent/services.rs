@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use agent::checks::OUTPUT_BYTES_DEFAULT;
 use agent::definition::{Status, Timing};
-use agent::local::{LocalError, LocalState, RegisterOptions, Registrant, ServiceSync};
+use agent::local::{LocalError, LocalState, RegisterOptions, ServiceSync, Subject};
 use bodies::agent::ServiceReport;
 use http_server::{Response, StatusCode};
 use model::{Service, Text};
@@ -30,15 +30,15 @@ impl Call<'_> {
         async move { Ok(local.authorized_as(authorization.await?).requested_by(token)) }
     }
 
-    /// Like [`Self::local`], for a request that concerns only the id in the path. Its registrant needs no servers.
+    /// Like [`Self::local`], for a request that concerns only the id in the path. It doesn't wait for silent servers.
     pub(super) fn local_for(
         &self,
-        registrant: fn(&LocalState, &Text) -> Option<Registrant>,
+        subject: fn(&LocalState, &Text) -> Option<Subject>,
     ) -> impl Future<Output = Result<LocalState, Response>> + Send + use<> {
         let (agent, id) = (self.api.agent.clone(), Text::from(self.path_param));
         let (token, author) = (self.token(), self.request_token());
         async move {
-            let resolved = agent.acl().resolve_for(&token, registrant(agent.local(), &id)).await;
+            let resolved = agent.acl().resolve_for(&token, subject(agent.local(), &id)).await;
             let authorization = resolved.map_err(|error| cluster_error(&error))?;
             Ok(agent.local().authorized_as(authorization).requested_by(author))
         }
@@ -51,8 +51,7 @@ impl Call<'_> {
     ) -> impl Future<Output = Result<LocalState, Response>> + Send + use<> {
         let (agent, token) = (self.api.agent.clone(), self.token());
         async move {
-            let registrants = agent.local().registrants_of_name(&name);
-            let resolved = agent.acl().resolve_for_any(&token, registrants).await;
+            let resolved = agent.acl().resolve_for(&token, Some(Subject::Service(name))).await;
             Ok(agent.local().authorized_as(resolved.map_err(|error| cluster_error(&error))?))
         }
     }
@@ -160,7 +159,7 @@ pub(crate) fn register_check(call: Call<'_>) -> Result<ResponseFuture, Response>
 /// Deregisters a service and its checks.
 pub(crate) fn deregister_service(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let id = Text::from(call.path_param);
-    let local = call.local_for(LocalState::registrant_of_service);
+    let local = call.local_for(LocalState::subject_of_service);
     let (reports, pretty) = (call.query.is_on("report"), call.pretty());
     Ok(ResponseFuture::new(async move {
         let local = local.await?;
@@ -173,7 +172,7 @@ pub(crate) fn deregister_service(call: Call<'_>) -> Result<ResponseFuture, Respo
 /// Deregisters a check.
 pub(crate) fn deregister_check(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let id = Text::from(call.path_param);
-    let local = call.local_for(LocalState::registrant_of_check);
+    let local = call.local_for(LocalState::subject_of_check);
     Ok(ResponseFuture::new(async move {
         let local = local.await?;
         local.require_check(&id).map_err(refusal)?;
@@ -199,7 +198,7 @@ pub(crate) fn fail(call: Call<'_>) -> Result<ResponseFuture, Response> {
 fn update_ttl_check(call: &Call<'_>, status: Status) -> Result<ResponseFuture, Response> {
     let id = Text::from(call.path_param);
     let note = Text::from(call.query.get("note").unwrap_or_default());
-    let local = call.local_for(LocalState::registrant_of_check);
+    let local = call.local_for(LocalState::subject_of_check);
     Ok(ResponseFuture::new(async move {
         let local = local.await?;
         local.require_check(&id).map_err(refusal)?;
@@ -210,7 +209,7 @@ fn update_ttl_check(call: &Call<'_>, status: Status) -> Result<ResponseFuture, R
 /// Sets status and output of a TTL check from the body.
 pub(crate) fn update(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let (api, id) = (call.api.clone(), Text::from(call.path_param));
-    let local = call.local_for(LocalState::registrant_of_check);
+    let local = call.local_for(LocalState::subject_of_check);
     Ok(ResponseFuture::new(async move {
         let body = collect_json(&api, call.body).await?;
         let CheckUpdate { status, output } = decode_body(&body, CheckUpdate::read)?;
@@ -238,7 +237,7 @@ pub(crate) fn node_maintenance(call: Call<'_>) -> Result<ResponseFuture, Respons
 pub(crate) fn service_maintenance(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let id = Text::from(call.required_path_param("Missing service ID")?);
     let (enable, reason, token) = read_maintenance(&call)?;
-    let local = call.local_for(LocalState::registrant_of_service);
+    let local = call.local_for(LocalState::subject_of_service);
     Ok(ResponseFuture::new(async move {
         let local = local.await?;
         local.require_service(&id).map_err(refusal)?;

@@ -229,6 +229,7 @@ async fn a_new_token_is_found_on_the_leader_and_a_foreign_local_one_is_not() {
         ttl: Duration::ZERO,
         expires_in: None,
         accessor: None,
+        server: model::ResolvingServer::default(),
     };
     cluster.push_response(FakeResponse::Operate(OperationResponse::Policy(Box::new(unknown))));
     assert_eq!(call().await["Token"], Json::Null);

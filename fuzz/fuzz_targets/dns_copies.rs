@@ -1,4 +1,0 @@
-//! The file with the copies of DNS answers.
-#![no_main]
-
-libfuzzer_sys::fuzz_target!(|bytes: &[u8]| dns::fuzzing::read_copies(bytes));
