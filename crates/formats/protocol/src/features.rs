@@ -42,7 +42,7 @@ pub enum Feature {
     DefaultCleanup,
     /// The log records that the stores in the servers' configurations count for nothing.
     IgnoredStores,
-    /// A removed store gets a record of that. An earlier release would use it again without a record of its return.
+    /// A removed store gets a record of that. 0.7.0 would use it again without a record of its return.
     ClosedStores,
     /// The state before an unacknowledged loss stays, while later ones make room.
     KeptLosses,

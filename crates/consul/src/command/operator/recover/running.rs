@@ -89,7 +89,7 @@ fn read_identity(files: Vec<String>, client: &Client, console: &mut Console<'_>)
 async fn ask_for_plan(client: &Client, request: &RecoveryRequest) -> Result<RecoveryPlan> {
     match client.recover(request, &WriteOptions::default()).await {
         Err(Error::Unexpected { code: 404, .. }) => Err(labeled!(
-            "the agent is HashiCorp's or of an earlier release; stop the server, and use -data-dir"
+            "the agent is HashiCorp's or of a release before 0.8.0; stop the server, and use -data-dir"
         )),
         response => response.map_err(explain).context("Error planning the recovery"),
     }
