@@ -50,7 +50,7 @@ fn an_agent_answers_as_the_leader_does() {
 }
 
 #[test]
-fn only_cached_reads_outlast_the_servers() {
+fn only_cached_and_stale_reads_outlast_the_servers() {
     let settings = json!({"dns_config": {"use_cache": true}});
     let mut cluster = Cluster::form(&ClusterConfig::servers(1).plain().clients(1).with(&settings));
     let dig = Dig::find().map(|dig| dig.with_server(cluster.agents[1].spec.dns()));
@@ -78,7 +78,8 @@ fn only_cached_reads_outlast_the_servers() {
     resolves_to(&["A 10.0.0.2"]);
 
     cluster.agents[0].kill();
-    assert_eq!(get(&cluster, "?stale").status, 500);
+    assert_eq!(get(&cluster, "").status, 500);
+    assert_eq!(get(&cluster, "?stale").body, changed.body);
     wait_until(TIMEOUT, "an age", || {
         let old = get(&cluster, "?cached");
         assert_eq!((&old.body, old.header("X-Cache")), (&changed.body, Some("HIT")));

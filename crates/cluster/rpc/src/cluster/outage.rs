@@ -139,6 +139,7 @@ impl Cluster {
                 };
                 let Some(held_until) = held_until.filter(|until| Instant::now() < *until) else {
                     let copy = copy.unwrap_or(Err(error))?;
+                    copies.note_reader(question, &copy.meta);
                     copies.count_old_answer(question, &copy.meta);
                     return Ok(Fetched::Whole(copy));
                 };

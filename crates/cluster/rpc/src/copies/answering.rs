@@ -92,7 +92,8 @@ impl Copies {
             let response = self.select(question, &samples, &is_visible)?;
             return Some(Ok(WithMeta { response, meta }));
         }
-        let mut response = narrowed(request, entry.content.response()?);
+        let knowledge = self.knowledge(&question.options.datacenter);
+        let mut response = narrowed(request, entry.content.response()?, knowledge.as_ref());
         if let Some(rules) = new_rules {
             let had_rows = response.row_count() > 0;
             meta.is_filtered |= response.filter_for(request, rules);
@@ -106,7 +107,7 @@ impl Copies {
                 return None;
             }
         }
-        if let Some(knowledge) = self.knowledge(&question.options.datacenter) {
+        if let Some(knowledge) = knowledge {
             response = knowledge.leave_out_dead(question, response)?;
         }
         Some(Ok(WithMeta { response, meta }))
@@ -212,20 +213,29 @@ impl Copies {
 }
 
 /// Returns the instances that a request selects from a longer list, and any other response as it is.
-fn narrowed(request: &ReadRequest, response: ReadResponse) -> ReadResponse {
+///
+/// An instance of this node may match only in its present form.
+fn narrowed(
+    request: &ReadRequest,
+    response: ReadResponse,
+    knowledge: Option<&Knowledge<'_>>,
+) -> ReadResponse {
+    let is_selected = |row: &Instance| {
+        selects(request, row) || knowledge.is_some_and(|it| it.selects_now(request, row))
+    };
     match (request, response) {
         (
             ReadRequest::HealthService(_) | ReadRequest::ServiceLookup(_),
             ReadResponse::HealthService(mut rows),
         ) => {
-            rows.retain(|row| selects(request, row));
+            rows.retain(|row| is_selected(row));
             ReadResponse::HealthService(rows)
         }
         (
             ReadRequest::CatalogService(_),
             ReadResponse::HealthService(mut rows) | ReadResponse::CatalogService(mut rows),
         ) => {
-            rows.retain(|row| selects(request, row));
+            rows.retain(|row| is_selected(row));
             ReadResponse::CatalogService(rows)
         }
         (_, response) => response,
@@ -248,7 +258,7 @@ pub(super) fn selects(request: &ReadRequest, instance: &Instance) -> bool {
 fn samples_of_list(request: &ReadRequest, list: ReadResponse, stamp: Stamp) -> Option<Samples> {
     let all = Selection::ALL.applied_to(request);
     let (ReadRequest::ServiceLookup(lookup), ReadResponse::HealthService(instances)) =
-        (&all, narrowed(request, list))
+        (&all, narrowed(request, list, None))
     else {
         return None;
     };

@@ -10,7 +10,7 @@ use model::{Access, KvList, Resource, Text};
 use tokio::time::Instant;
 
 use super::contact::is_outage;
-use super::subject::Subject;
+use super::subject::{Key, Subject};
 use super::{Copies, Rights};
 use crate::subscriptions::Following;
 use crate::{Consistency, ReadOptions, TokenHash};
@@ -84,7 +84,11 @@ impl Copies {
                 return Err(cause);
             }
         }
-        let mut result = if parts.is_empty() { Err(cause) } else { Ok(()) };
+        // The tokens of the parts don't keep an earlier copy of the whole folder current.
+        let subject = Subject::Folder(prefix.clone());
+        let of_whole = Key { reader: None, datacenter: Text::default(), subject };
+        let is_aging = self.0.table.lock().get(&of_whole).is_some();
+        let mut result = if parts.is_empty() || is_aging { Err(cause) } else { Ok(()) };
         for (hash, token, _) in parts.iter().take(PARTS_MAX) {
             if let Err(failure) = self.follow_with(prefix, (*hash, token), failures) {
                 let folder = Subject::Folder(prefix.clone());

@@ -61,6 +61,12 @@ impl Knowledge<'_> {
         is_healthy && selects(request, &present) && (is_unchanged || !is_query)
     }
 
+    /// Whether a request selects an instance of this node in its present form.
+    pub(super) fn selects_now(&self, request: &ReadRequest, copied: &Instance) -> bool {
+        self.is_own(&copied.node.name)
+            && self.present_instance(copied).is_some_and(|present| selects(request, &present))
+    }
+
     /// Corrects a list; `None` if only rows of this node were left, which the read would no longer have.
     pub(super) fn leave_out_dead(
         &self,

@@ -125,7 +125,7 @@ impl Copies {
         }
     }
 
-    /// Notes that the servers have answered a read. If it is one of keys, the agent may follow their folder with its token.
+    /// Notes that a read was answered. If it is one of keys, the agent may follow their folder with its token.
     pub(crate) fn note_reader(&self, question: Question<'_>, meta: &Meta) {
         let Question { request, options, .. } = question;
         self.note_contact(&options.datacenter, meta);

@@ -185,6 +185,36 @@ async fn a_copy_leaves_out_the_dead_but_gossip_never_empties_it() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_own_instance_is_found_by_a_tag_that_it_has_gained() {
+    let env = cluster().await;
+    register(&env, instance("own", "web", "red", "passing")).await;
+    let agent = Agent::start(&env, settings(None));
+    nodes(&agent, web(false), stale("all")).await;
+    begin_outage(&env).await;
+    agent.knows().services.extend(instance("own", "web", "green", "passing").service);
+    let green = HealthService { tag: Some("green".into()), ..web(true) };
+    assert_eq!(nodes(&agent, green, stale("all")).await, "own");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_token_for_a_part_of_a_folder_does_not_hide_that_the_rest_ages() {
+    let (env, dir) = (cluster().await, tempfile::tempdir().unwrap());
+    let path = dir.path().join("copies");
+    set_rules(&env, "part", r#"key "config/shop/" { policy = "read" }"#).await;
+    let agent = Agent::start(&env, settings(Some(&path)));
+    value(&agent, "config/pool", "all").await;
+    sleep(2 * SECOND).await;
+    let agent = agent.restart(&env, settings(Some(&path))).await;
+    value(&agent, "config/shop/pool", "part").await;
+    begin_outage(&env).await;
+    assert_eq!(causes(&agent), [FolderCause::NoToken]);
+    // A read from the copy gives the agent the token too.
+    assert_eq!(value(&agent, "config/pool", "all").await, "first");
+    end_outage(&env).await;
+    assert_eq!(causes(&agent), []);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_key_that_a_session_holds_is_never_served_and_fails_its_lists() {
     let env = cluster().await;
     let session = Session { node: "a".into(), ..Session::default() };
