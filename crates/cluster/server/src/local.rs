@@ -6,6 +6,7 @@ pub(crate) mod clock;
 pub(crate) mod config;
 pub(crate) mod directory;
 pub(crate) mod gate;
+pub(crate) mod known_rooms;
 pub(crate) mod no_peers;
 pub(crate) mod own;
 pub(crate) mod replication_token;

@@ -189,6 +189,7 @@ impl Server {
             addresses: addresses.clone(),
             too_old: too_old.clone(),
         });
+        let known_rooms = crate::local::known_rooms::KnownRooms::load(&disk);
         let generation_files = generation::record::Files::new(&disk);
         let log = consensus::Config { defers_fence: gossip.is_some(), ..log };
         let consensus = Consensus::start(log, disk, machine, transport.clone()).await?;
@@ -253,7 +254,7 @@ impl Server {
         let (shutdown, stop) = watch::channel(false);
         let duties = tokio::spawn(scheduler::profile::label(
             "server",
-            background::run(Arc::clone(&core), signals, stop),
+            background::run(Arc::clone(&core), signals, known_rooms, stop),
         ));
         Ok(Self {
             core,

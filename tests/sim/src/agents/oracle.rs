@@ -87,11 +87,7 @@ impl Oracle {
     }
 
     pub(crate) fn register_check(&mut self, definition: CheckDefinition, now: Instant) {
-        let old = self.checks.get(&definition.id);
-        let is_expired = old.is_some_and(|old| old.ttl.is_some() && old.expires.is_none());
-        let revives = is_expired && definition.status.is_some();
-        let old_status = if revives { OldStatus::Reset } else { OldStatus::Keep };
-        self.put_check(definition, Source::Api, old_status, now);
+        self.put_check(definition, Source::Api, OldStatus::Keep, now);
     }
 
     fn put_service(

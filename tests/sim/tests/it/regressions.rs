@@ -6,7 +6,8 @@
 use std::time::Duration;
 
 use simulation::{
-    Failure, Plan, run, run_agents, run_backups, run_datacenters, run_operator, run_unattended,
+    Failure, Plan, run, run_agents, run_backups, run_capacity, run_datacenters, run_operator,
+    run_unattended,
 };
 
 /// Asserts that a seed of this length violates no property.
@@ -80,4 +81,15 @@ fn a_server_catches_up_while_it_runs_a_stale_read() {
 #[test]
 fn empty_servers_find_the_only_heartbeat_in_a_store_that_the_backup_names() {
     assert_passes(run_unattended, 500, 825);
+}
+
+#[test]
+fn all_servers_restart_during_a_flood_and_gossip_lacks_the_smallest() {
+    assert_passes(run_capacity, 30, 1_799_544_982_597);
+}
+
+/// A registration is no result, even if it has a status.
+#[test]
+fn a_check_is_registered_again_after_its_ttl_has_expired() {
+    assert_passes(run_agents, 120, 1_799_544_982_601);
 }

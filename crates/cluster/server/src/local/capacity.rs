@@ -1,7 +1,7 @@
 //! The capacity of the cluster, from the memory and the disks of its servers.
 //!
 //! Each server publishes its room in the gossip tag `_room`. So a new leader knows the capacity at once, and a server that is
-//! down still counts.
+//! down still counts. [`KnownRooms`] bridges a restart of all servers.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -15,6 +15,7 @@ use tokio::time::Instant;
 
 use super::LocalServer;
 use super::directory::{self, ServerInfo};
+use super::known_rooms::KnownRooms;
 
 /// The tag with a server's memory, its setting, and the state that its disk holds: decimal bytes or nothing, between commas.
 const TAG: &str = "_room";
@@ -68,7 +69,7 @@ impl Capacity {
 }
 
 /// Measures this server's room, and follows that of the others. Never returns.
-pub(crate) async fn run(local: &LocalServer) {
+pub(crate) async fn run(local: &LocalServer, mut known: KnownRooms) {
     let mut disk = DiskMeter::default();
     let mut own = ServerRoom { name: local.config.node_name.clone(), ..ServerRoom::default() };
     loop {
@@ -86,12 +87,17 @@ pub(crate) async fn run(local: &LocalServer) {
                     gossip.pin_tag(TAG, Some(&to_tag(&own)));
                 }
             }
-            let rooms = collect(local, &own);
+            let rooms = collect(local, &own, &mut known);
             let size = local.state.view().size().total();
             let is_pressed = rooms.limit.as_ref().is_some_and(|limit| {
                 limit.bound == Bound::Disk && size >= limit.percent(WARNING_PERCENT)
             });
             *local.capacity.0.lock() = Arc::new(rooms);
+            let peers = Vec::from_iter(local.peers().iter().map(|peer| peer.id));
+            // A starting server may not have read its configuration yet.
+            if !peers.is_empty() {
+                known.save(&peers).await;
+            }
             scheduler::grid::sleep(if is_pressed { HASTY_INTERVAL } else { INTERVAL }).await;
         }
     }
@@ -148,19 +154,24 @@ fn from_tag(name: &str, tag: &str) -> ServerRoom {
 }
 
 /// Returns the room of the members of the Raft configuration.
-fn collect(local: &LocalServer, own: &ServerRoom) -> Rooms {
+fn collect(local: &LocalServer, own: &ServerRoom, known: &mut KnownRooms) -> Rooms {
     let members = local.gossip.as_ref().map(directory::server_members).unwrap_or_default();
-    let room_of = |peer: &Peer| {
+    let mut room_of = |peer: &Peer| {
         if peer.id == local.consensus.id() {
             return own.clone();
         }
-        match member_of(&members, peer.id) {
-            Some(member) => from_tag(&member.name, member.tags.get(TAG).map_or("", String::as_str)),
-            None => from_tag(&peer.name, ""),
-        }
+        let Some(member) = member_of(&members, peer.id) else {
+            return known.recall(peer.id, &peer.name);
+        };
+        let Some(tag) = member.tags.get(TAG) else {
+            return known.recall(peer.id, &member.name);
+        };
+        let room = from_tag(&member.name, tag);
+        known.remember(peer.id, &room);
+        room
     };
     let status = local.consensus.status();
-    let mut servers: Vec<ServerRoom> = status.voters.iter().map(room_of).collect();
+    let mut servers: Vec<ServerRoom> = status.voters.iter().map(&mut room_of).collect();
     if servers.is_empty() {
         // The configuration may come before the next interval.
         servers.push(own.clone());

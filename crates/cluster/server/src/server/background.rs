@@ -11,6 +11,7 @@ use crate::access::refresh_tokens;
 use crate::datacenters::wan;
 use crate::expiry::tombstones;
 use crate::leadership::in_place;
+use crate::local::known_rooms::KnownRooms;
 use crate::local::{capacity, state_age};
 use crate::membership::comparison::repair;
 use crate::membership::too_old;
@@ -21,7 +22,12 @@ use crate::trust::eviction;
 use crate::{generation, history};
 
 /// Runs the server's background work until shutdown.
-pub(crate) async fn run(core: Arc<Core>, signals: MachineSignals, mut stop: watch::Receiver<bool>) {
+pub(crate) async fn run(
+    core: Arc<Core>,
+    signals: MachineSignals,
+    known_rooms: KnownRooms,
+    mut stop: watch::Receiver<bool>,
+) {
     let Core { local, leadership, proposer, repair, comparisons, .. } = &*core;
     let tracking_addresses = async {
         if let Some(gossip) = &local.gossip {
@@ -35,7 +41,7 @@ pub(crate) async fn run(core: Arc<Core>, signals: MachineSignals, mut stop: watc
         biased;
         _ = stop.wait_for(|stop| *stop) => {}
         () = job(tracking_addresses) => {}
-        () = job(capacity::run(local)) => {}
+        () = job(capacity::run(local, known_rooms)) => {}
         () = job(too_old::run(local)) => {}
         () = job(eviction::ban(local)) => {}
         () = job(generation::duty::run(local, leadership, &core.generations)) => {}

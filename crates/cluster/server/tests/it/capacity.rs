@@ -89,6 +89,21 @@ async fn report(env: &TestServers) -> Capacity {
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_smallest_server_still_counts_when_only_the_others_restart() {
+    let mut env = small_cluster().await;
+    for id in 1..=3 {
+        env.kill(id).await;
+    }
+    for id in 1..=2 {
+        env.run_with_config(server_config(id), id, BootstrapMode::Expect(3)).await;
+        env.join(id).await;
+    }
+    env.leader().await;
+    let (_, refusal) = flood(&env, OFFENDER, large_key).await;
+    assert!(refusal.contains("the memory of server-3"), "{refusal}");
+}
+
+#[tokio::test(start_paused = true)]
 async fn the_offender_is_refused_first_also_by_the_next_leader() {
     let mut env = small_cluster().await;
     let (_, refusal) = flood(&env, OFFENDER, large_key).await;
