@@ -71,7 +71,8 @@ impl Samples {
             self.push(name, Quantity::DiskFiles, raft.files + rest.files);
             sizes.push(((raft.bytes + rest.bytes) / 1000).to_string());
         }
-        let Size { bytes, files } = size_of_tree(&cluster.store(), "");
+        // The lists of checksums collect for a day, until the daily reading removes the unused ones.
+        let Size { bytes, files } = size_of_tree(&cluster.store(), "checksums");
         self.push("store", Quantity::DiskKilobytes, bytes / 1000);
         self.push("store", Quantity::DiskFiles, files);
         columns.extend([sizes.join(" "), format!("{} kB, {files} files", bytes / 1000)]);
