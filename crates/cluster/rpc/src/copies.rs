@@ -263,8 +263,10 @@ impl Copies {
     ) -> impl Iterator<Item = &'a Text> + use<'a> {
         let prefixes = &self.settings().key_prefixes;
         let may_have_one = !prefixes.is_empty() && self.is_local(&options.datacenter);
-        let path = may_have_one.then(|| keys::cleaned_path(request)).flatten();
-        prefixes.iter().filter(move |prefix| path.as_ref().is_some_and(|it| it.starts_with(prefix)))
+        let path = if may_have_one { keys::cleaned_path(request) } else { None };
+        prefixes
+            .iter()
+            .filter(move |prefix| path.as_ref().is_some_and(|path| path.starts_with(prefix)))
     }
 
     fn is_local(&self, datacenter: &Text) -> bool {

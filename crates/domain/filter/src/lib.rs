@@ -6,6 +6,7 @@
 mod budget;
 pub mod catalog;
 mod condition;
+pub mod criteria;
 pub mod event;
 mod lexer;
 mod parser;

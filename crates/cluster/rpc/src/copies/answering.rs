@@ -28,9 +28,9 @@ impl Copies {
     ) -> Option<Result<WithMeta<ReadResponse>, Error>> {
         let Question { request, options, accepted } = question;
         let rights = self.0.host.rights(&options.token)?;
-        let entry = self.newest(question, &rights).filter(|it| it.stamp.index > newer_than)?;
+        let entry = self.newest(question, &rights)?;
         let age = age(entry.stamp.time, unix_millis());
-        if age >= accepted.age_max.min(AGE_MAX) {
+        if entry.stamp.index <= newer_than || age >= accepted.age_max.min(AGE_MAX) {
             return None;
         }
         let is_one_key = matches!(request, ReadRequest::KvGet(_));
@@ -163,7 +163,10 @@ impl Copies {
             kept.endpoints.len() < found.endpoints.len()
                 || kept.endpoints.iter().any(|row| gone.is_gone(&row.node.name))
         });
-        is_short.then(|| Selection::of(request).map(|it| it.wider().applied_to(request)))?
+        if !is_short {
+            return None;
+        }
+        Some(Selection::of(request)?.wider().applied_to(request))
     }
 
     /// Leaves out the dead from an old server's response to `asked`, which may select more than the question.
@@ -194,8 +197,9 @@ impl Copies {
             Samples::after(None, asked, response, Stamp::of(&Meta::default(), 0, None))?;
         let key = self.own_key(question);
         let table = self.0.table.lock();
-        if let Some(Content::Samples(copy)) =
-            key.and_then(|key| table.get(&key)).map(|it| &it.content)
+        if let Some(key) = key
+            && let Some(entry) = table.get(&key)
+            && let Content::Samples(copy) = &entry.content
         {
             samples.conditions.clone_from(&copy.conditions);
         }

@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use filter::{Budget, Predicate, Schema};
+use filter::criteria::{self, QueryTags};
+use filter::{Budget, Predicate, Schema, catalog};
 use model::node_meta::has_all;
 use model::{
     CONSUL, Check, CheckList, Criteria, Endpoint, Instance, Node, QueryService, ReadRequest,
@@ -74,62 +75,65 @@ impl Knowledge<'_> {
         response: ReadResponse,
     ) -> Option<ReadResponse> {
         use ReadResponse as R;
-        let (request, criteria) = (question.request, question.options.criteria.as_deref());
-        let instances = |rows, schema| {
-            let present = |row: &Arc<Instance>| {
-                self.present_instance(row).filter(|it| selects(request, it)).map(Arc::new)
-            };
-            let mut tests = Vec::new();
-            if let Some(Criteria { node_meta, tags, .. }) = criteria {
-                tests.push(filter::catalog::has_node_meta(node_meta.clone(), |it: &Instance| {
-                    &it.node
-                }));
-                tests.extend(tags.iter().map(|tag| filter::catalog::has_tag(tag)));
-            }
-            let filter = compile(criteria, schema, tests);
-            let node: fn(&Instance) -> &Text = |row| &row.node.name;
-            self.correct(
-                rows,
-                &Correction { node, present: &present, outlasts_machine: |_| false, filter },
-            )
-        };
-        let checks = |rows| {
-            let present = |row: &Arc<Check>| {
-                self.present_check(row).filter(|check| has_state(request, check))
-            };
-            let filter = compile(criteria, filter::catalog::check, Vec::new());
-            let node: fn(&Check) -> &Text = |row| &row.node;
-            self.correct(
-                rows,
-                &Correction {
-                    node,
-                    present: &present,
-                    outlasts_machine: Check::is_critical,
-                    filter,
-                },
-            )
-        };
+        let request = question.request;
+        let all_rows = Criteria::default();
+        let wanted = question.options.criteria.as_deref().unwrap_or(&all_rows);
+        let instances = |rows, schema| self.correct_instances(rows, request, wanted, schema);
+        let checks = |rows| self.correct_checks(rows, request, wanted);
         Some(match response {
-            R::HealthService(rows) => R::HealthService(instances(rows, filter::catalog::instance)?),
-            R::CatalogService(rows) => {
-                R::CatalogService(instances(rows, filter::catalog::service_node)?)
-            }
+            R::HealthService(rows) => R::HealthService(instances(rows, catalog::instance)?),
+            R::CatalogService(rows) => R::CatalogService(instances(rows, catalog::service_node)?),
             R::HealthNode(rows) => R::HealthNode(checks(rows)?),
             R::HealthChecks(rows) => R::HealthChecks(checks(rows)?),
             R::HealthState(rows) => R::HealthState(checks(rows)?),
             R::MatchingChecks(rows) => R::MatchingChecks(checks(rows)?),
-            R::CatalogNodes(rows) => {
-                let meta = criteria.map(|criteria| criteria.node_meta.clone()).unwrap_or_default();
-                let tests = vec![filter::catalog::has_node_meta(meta, |node: &Node| node)];
-                let filter = compile(criteria, filter::catalog::node, tests);
-                let present = |row: &Arc<Node>| Some(Arc::clone(row));
-                let node: fn(&Node) -> &Text = |row| &row.name;
-                let how =
-                    Correction { node, present: &present, outlasts_machine: |_| false, filter };
-                R::CatalogNodes(self.correct(rows, &how)?)
-            }
+            R::CatalogNodes(rows) => R::CatalogNodes(self.correct_nodes(rows, wanted)?),
             other => other,
         })
+    }
+
+    fn correct_instances(
+        &self,
+        copied: Vec<Arc<Instance>>,
+        request: &ReadRequest,
+        wanted: &Criteria,
+        schema: Schema<Instance>,
+    ) -> Option<Vec<Arc<Instance>>> {
+        let how: Correction<'_, Instance> = Correction {
+            node: |row| &row.node.name,
+            present: &|row| {
+                let present = self.present_instance(row)?;
+                selects(request, &present).then(|| Arc::new(present))
+            },
+            outlasts_machine: |_| false,
+            filter: criteria::instances(wanted, schema),
+        };
+        self.correct(copied, &how)
+    }
+
+    fn correct_checks(
+        &self,
+        copied: Vec<Arc<Check>>,
+        request: &ReadRequest,
+        wanted: &Criteria,
+    ) -> Option<Vec<Arc<Check>>> {
+        let how: Correction<'_, Check> = Correction {
+            node: |row| &row.node,
+            present: &|row| self.present_check(row).filter(|check| has_state(request, check)),
+            outlasts_machine: Check::is_critical,
+            filter: criteria::rows(wanted, catalog::check),
+        };
+        self.correct(copied, &how)
+    }
+
+    fn correct_nodes(&self, copied: Vec<Arc<Node>>, wanted: &Criteria) -> Option<Vec<Arc<Node>>> {
+        let how: Correction<'_, Node> = Correction {
+            node: |row| &row.name,
+            present: &|row| Some(Arc::clone(row)),
+            outlasts_machine: |_| false,
+            filter: criteria::nodes(wanted),
+        };
+        self.correct(copied, &how)
     }
 
     fn correct<T>(&self, copied: Vec<Arc<T>>, how: &Correction<'_, T>) -> Option<Vec<Arc<T>>> {
@@ -224,25 +228,14 @@ pub(super) fn has_tag(service: &Service, tag: &[u8]) -> bool {
 /// Whether a prepared query selects an instance. The metadata of its node doesn't change without a server.
 fn meets(instance: &Instance, conditions: &QueryService) -> bool {
     let details = conditions.details();
-    let has_tags = conditions.tags.iter().flatten().all(|tag| match tag.strip_prefix(b"!") {
-        Some(excluded) => !has_tag(&instance.service, excluded),
-        None => has_tag(&instance.service, tag),
-    });
+    let tags = QueryTags::from_iter(conditions.tags.iter().flatten());
+    let has_tags = tags.select(&instance.service);
     let counts = |check: &&Arc<Check>| !details.ignore_check_ids.contains(&check.check_id);
     let mut checks = instance.checks.iter().filter(counts);
-    let is_healthy =
-        checks.all(|it| if conditions.only_passing { it.is_passing() } else { !it.is_critical() });
+    let is_healthy = if conditions.only_passing {
+        checks.all(|check| check.is_passing())
+    } else {
+        !checks.any(|check| check.is_critical())
+    };
     has_tags && is_healthy && has_all(&instance.service.meta, &details.service_meta)
-}
-
-/// Returns the filter of a read, which its caller has compiled before.
-fn compile<T: 'static>(
-    criteria: Option<&Criteria>,
-    schema: Schema<T>,
-    mut tests: Vec<Predicate<T>>,
-) -> Predicate<T> {
-    if let Some(Criteria { expression, datacenter, .. }) = criteria {
-        tests.extend(filter::compile(expression, schema, datacenter).ok());
-    }
-    filter::all(tests)
 }

@@ -51,8 +51,10 @@ impl Copies {
             // The file is written when an outage begins.
             self.0.upkeep_due.notify_one();
         }
-        let (mut answers, first) =
-            earlier.map_or((OldAnswers::default(), now), |it| (it.answers, it.first));
+        let (mut answers, first) = match earlier {
+            Some(earlier) => (earlier.answers, earlier.first),
+            None => (OldAnswers::default(), now),
+        };
         answers.oldest = answers.oldest.max(meta.last_contact);
         match question.accepted.interface {
             Interface::Dns => answers.dns += 1,

@@ -369,3 +369,23 @@ async fn a_file_is_dropped_if_it_is_damaged_or_the_settings_no_longer_allow_it()
         assert_eq!(path.exists(), expected != "error", "{number}");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_server_without_a_quorum_gives_the_keys_of_its_folders_to_default_reads() {
+    let mut env = start(&[3]).await;
+    set_rules(&env, "all", READS_ALL).await;
+    write(&env, set("config/pool", "first")).await;
+    write(&env, set("other/pool", "first")).await;
+    let agent = Agent::start_at(env.cluster(11), settings(None));
+    assert_eq!(value(&agent, "config/pool", "all").await, "first");
+    write(&env, set("config/pool", "second")).await;
+    sleep(Duration::from_secs(3)).await;
+
+    env.kill(12).await;
+    env.kill(13).await;
+    sleep(Duration::from_secs(10)).await;
+    assert_eq!(value(&agent, "config/pool", "all").await, "second");
+    assert_eq!(value(&agent, "config/absent", "all").await, "missing");
+    assert_eq!(value(&agent, "other/pool", "all").await, "error");
+    assert_eq!(value(&agent, "config/pool", "app").await, "error");
+}

@@ -2,9 +2,8 @@
 
 use std::sync::Arc;
 
-use filter::catalog::{has_node_meta, has_tag};
-use filter::{Predicate, Schema};
-use model::{Criteria, Instance, Node, ReadResponse};
+use filter::{Predicate, Schema, catalog, criteria};
+use model::{Criteria, ReadResponse};
 
 use crate::budget::RowBudget;
 
@@ -36,22 +35,21 @@ impl<'a> RowSelection<'a> {
     pub fn apply(&self, response: &mut ReadResponse) {
         use ReadResponse as R;
         match response {
-            R::CatalogNodes(rows) => {
-                let has_meta = has_node_meta(self.criteria.node_meta.clone(), |node: &Node| node);
-                self.retain(rows, filter::catalog::node, vec![has_meta]);
+            R::CatalogNodes(rows) => self.retain(rows, &criteria::nodes(self.criteria)),
+            R::CatalogService(rows) => {
+                self.retain(rows, &criteria::instances(self.criteria, catalog::service_node));
             }
-            R::CatalogService(rows) => self.retain_instances(rows, filter::catalog::service_node),
-            R::HealthService(rows) => self.retain_instances(rows, filter::catalog::instance),
+            R::HealthService(rows) => {
+                self.retain(rows, &criteria::instances(self.criteria, catalog::instance));
+            }
             R::HealthNode(rows)
             | R::HealthChecks(rows)
             | R::HealthState(rows)
-            | R::MatchingChecks(rows) => {
-                self.retain(rows, filter::catalog::check, Vec::new());
-            }
+            | R::MatchingChecks(rows) => self.retain_by_expression(rows, catalog::check),
             R::SessionList(rows) | R::SessionNode(rows) => {
-                self.retain(rows, filter::session::session, Vec::new());
+                self.retain_by_expression(rows, filter::session::session);
             }
-            R::QueryList(rows) => self.retain(rows, filter::query::query, Vec::new()),
+            R::QueryList(rows) => self.retain_by_expression(rows, filter::query::query),
             R::TokenList(rows) => {
                 rows.retain(|token| {
                     self.criteria.tokens.as_ref().is_none_or(|it| it.matches(token))
@@ -61,22 +59,11 @@ impl<'a> RowSelection<'a> {
         }
     }
 
-    fn retain_instances(&self, rows: &mut Vec<Arc<Instance>>, schema: Schema<Instance>) {
-        let Criteria { node_meta, tags, .. } = self.criteria;
-        let mut tests = vec![has_node_meta(node_meta.clone(), |row: &Instance| &row.node)];
-        tests.extend(tags.iter().map(|tag| has_tag(tag)));
-        self.retain(rows, schema, tests);
+    fn retain_by_expression<T: 'static>(&self, rows: &mut Vec<Arc<T>>, schema: Schema<T>) {
+        self.retain(rows, &criteria::rows(self.criteria, schema));
     }
 
-    fn retain<T: 'static>(
-        &self,
-        rows: &mut Vec<Arc<T>>,
-        schema: Schema<T>,
-        mut tests: Vec<Predicate<T>>,
-    ) {
-        let Criteria { expression, datacenter, .. } = self.criteria;
-        tests.extend(filter::compile(expression, schema, datacenter).ok());
-        let predicate = filter::all(tests);
-        rows.retain(|row| self.steps.evaluate(&predicate, &**row).unwrap_or(true));
+    fn retain<T>(&self, rows: &mut Vec<Arc<T>>, predicate: &Predicate<T>) {
+        rows.retain(|row| self.steps.evaluate(predicate, &**row).unwrap_or(true));
     }
 }

@@ -3,9 +3,10 @@
 //! There are no blocking queries for executions, so watching whole tables is enough.
 
 use std::cmp::{Ordering, Reverse};
-use std::collections::{BTreeSet, BinaryHeap};
+use std::collections::BinaryHeap;
 use std::sync::Arc;
 
+use filter::criteria::QueryTags;
 use model::{
     Error, ExecuteOptions, ExplainedQuery, PreparedQuery, QueryExecute, QueryExecuteRemote,
     QueryExplain, QueryGet, QueryInstances, QueryList, QueryResult, QueryService, ResultDetail,
@@ -131,7 +132,7 @@ fn execute(
     let name = service.service.to_lowercase();
     let healthy = if ignored.is_empty() {
         let limit = if near.is_empty() { limit(options) } else { usize::MAX };
-        cx.budget.take(wanted.required.iter()).find_map(|tag| {
+        cx.budget.take(wanted.tags.required()).find_map(|tag| {
             catalog.healthy_instances_with(&name, Label::tag(tag), limit, cx.budget)
         })
     } else {
@@ -265,31 +266,12 @@ impl Eq for ByDistance<'_> {}
 /// The selection criteria of a query.
 struct Criteria<'a> {
     service: &'a QueryService,
-    /// The lower-case tags that an instance must have.
-    required: BTreeSet<Text>,
-    /// The lower-case tags that it must not have.
-    excluded: BTreeSet<Text>,
+    tags: QueryTags,
 }
 
 impl<'a> Criteria<'a> {
     fn new(service: &'a QueryService, budget: &RowBudget) -> Self {
-        let (mut required, mut excluded) = (BTreeSet::new(), BTreeSet::new());
-        for tag in budget.take(service.tags.iter().flatten()) {
-            match tag.strip_prefix(b"!") {
-                Some(forbidden) => excluded.insert(model::to_lowercase(forbidden)),
-                None => required.insert(tag.to_lowercase()),
-            };
-        }
-        Self { service, required, excluded }
-    }
-
-    /// Takes a time that is proportional to the instance's tags, however many the query has.
-    fn matches_tags(&self, tags: &[Text]) -> bool {
-        if self.required.is_empty() && self.excluded.is_empty() {
-            return true;
-        }
-        let tags: BTreeSet<Text> = tags.iter().map(|tag| tag.to_lowercase()).collect();
-        self.required.is_subset(&tags) && self.excluded.is_disjoint(&tags)
+        Self { service, tags: budget.take(service.tags.iter().flatten()).collect() }
     }
 
     fn matches(&self, catalog: &Catalog, candidate: &HealthyInstance) -> bool {
@@ -297,7 +279,7 @@ impl<'a> Criteria<'a> {
             return false;
         }
         let meta = &self.service.node_meta;
-        self.matches_tags(candidate.instance.service.tags.as_deref().unwrap_or_default())
+        self.tags.select(&candidate.instance.service)
             && (self.service.details.as_ref()).is_none_or(|details| {
                 model::node_meta::has_all(&candidate.instance.service.meta, &details.service_meta)
             })

@@ -112,15 +112,19 @@ pub(super) fn settings(file: Option<&Path>) -> Settings {
 
 impl Agent {
     pub(super) fn start(env: &Federation, settings: Settings) -> Self {
-        Self::start_knowing(env, settings, Arc::default())
+        Self::start_knowing(env.client_agent(1), settings, Arc::default())
+    }
+
+    /// Starts the agent of a server.
+    pub(super) fn start_at(server: Cluster, settings: Settings) -> Self {
+        Self::start_knowing(server, settings, Arc::default())
     }
 
     fn start_knowing(
-        env: &Federation,
+        cluster: Cluster,
         settings: Settings,
         knowledge: Arc<Mutex<Knowledge>>,
     ) -> Self {
-        let cluster = env.client_agent(1);
         let hearing = Arc::clone(&knowledge);
         cluster.on_unknown_token(move |token, _| drop(hearing.lock().rights.remove(token)));
         let host = Machine { cluster: cluster.clone(), knowledge: Arc::clone(&knowledge) };
@@ -134,7 +138,7 @@ impl Agent {
     pub(super) async fn restart(self, env: &Federation, settings: Settings) -> Self {
         self.stop.send(()).unwrap();
         self.upkeep.await.unwrap();
-        Self::start_knowing(env, settings, self.knowledge)
+        Self::start_knowing(env.client_agent(1), settings, self.knowledge)
     }
 
     pub(super) fn knows(&self) -> MutexGuard<'_, Knowledge> {
