@@ -298,6 +298,7 @@ impl Cluster {
             heartbeat_interval: timing.heartbeat_interval.div_f64(rate),
             election_timeout_min: timing.election_timeout_min.div_f64(rate),
             election_timeout_max: timing.election_timeout_max.div_f64(rate),
+            lease_max: timing.lease_max.map(|lease| lease.div_f64(rate)),
             fast_failover: timing.fast_failover.map(|FastFailover { lease, silence }| {
                 FastFailover { lease: lease.div_f64(rate), silence: silence.div_f64(rate) }
             }),

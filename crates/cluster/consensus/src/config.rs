@@ -43,7 +43,8 @@ pub struct Config {
     /// Maximum of that time. More than the minimum; default 1.2 s.
     pub election_timeout_max: Duration,
     /// The longest lease of any leader, if the members may have different timeouts: the same on all, and at most their lowest
-    /// maximum election timeout. Default `None`.
+    /// maximum election timeout. A server doesn't vote for this long after its start, or else for its minimum election
+    /// timeout. Default `None`.
     pub lease_max: Option<Duration>,
     /// Lets followers replace a leader before these timeouts. Default `None`.
     pub fast_failover: Option<FastFailover>,
@@ -83,7 +84,7 @@ pub struct Config {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FastFailover {
     /// The lease that this server states as leader. More than a heartbeat interval, and at most the minimum election
-    /// timeout, for which a server doesn't vote after its start.
+    /// timeout.
     pub lease: Duration,
     /// The shortest silence after the end of a lease for which a follower suspects the leader.
     pub silence: Duration,

@@ -116,12 +116,19 @@ impl Failover {
         }
     }
 
-    /// Asks until the leader states a lease. Older ones never do, and others not while a server is older.
+    /// Asks until the leader states a lease. One with an explicit multiplier never does.
+    ///
+    /// A server that no longer leads, as after a restart of all, has had at most the longest lease of any leader.
     async fn stated_lease(&self, vote: Vote, leader: &Peer, patience: &mut Patience) -> Duration {
         let mut pause = self.step;
         loop {
             let sent = Instant::now();
-            if let Ok(Response::Leads(Some(lease))) = self.probe(vote, leader).await {
+            let lease = match self.probe(vote, leader).await {
+                Ok(Response::Leads(stated)) => stated,
+                Ok(Response::Deposed) => self.config.lease_max,
+                Ok(_) | Err(_) => None,
+            };
+            if let Some(lease) = lease {
                 patience.observe(sent.elapsed(), Instant::now());
                 return lease;
             }

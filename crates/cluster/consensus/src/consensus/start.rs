@@ -349,7 +349,7 @@ fn initial_vote_delay(config: &Config, vote: Vote) -> Duration {
         Duration::ZERO
     } else {
         // A leader may still rely on a lease that this server granted before it stopped.
-        config.election_timeout_min.max(config.lease_max.unwrap_or_default())
+        config.lease_max.unwrap_or(config.election_timeout_min)
     }
 }
 

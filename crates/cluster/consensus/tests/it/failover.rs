@@ -73,6 +73,14 @@ impl Servers {
         }
     }
 
+    /// Stops a server, and starts it again with the default timing.
+    async fn restart(&mut self, id: u64, seed: u64) {
+        let index = usize::try_from(id - 1).unwrap();
+        self.all[index].shutdown().await;
+        let config = Config { id, seed: seed + id, ..Config::timed(5, true) };
+        self.all[index] = start_server(&self.network, &self.disks[index], config).await;
+    }
+
     async fn kill_leader(&self) -> Duration {
         let leader = self.leader();
         self.network.disconnect(leader.id());
@@ -134,6 +142,38 @@ fn a_lease_binds_a_follower_that_restarts_with_a_lower_multiplier() {
         servers.all[1] = start_server(&servers.network, &servers.disks[1], config).await;
         let taken = servers.replacement_of(&servers.all[0]).await;
         assert!(taken >= ms(600), "seed {seed}: {taken:?}");
+    });
+}
+
+#[test]
+fn a_lease_binds_the_followers_of_a_paused_leader_through_their_restart() {
+    each_seed(async |seed| {
+        let mut servers = Servers::start(3, seed, |_| {}).await;
+        let leader = servers.pause_leader(ms(60_000), true).await.id();
+        let paused = Instant::now();
+        for id in (1..=3).filter(|id| *id != leader) {
+            servers.restart(id, seed).await;
+        }
+        let old = servers.all.iter().find(|server| server.id() == leader).unwrap();
+        servers.replacement_of(old).await;
+        assert!(paused.elapsed() >= ms(600), "seed {seed}: {:?}", paused.elapsed());
+    });
+}
+
+#[test]
+fn servers_that_all_restart_elect_a_leader_when_the_longest_lease_has_ended() {
+    each_seed(async |seed| {
+        let mut servers = Servers::start(3, seed, |_| {}).await;
+        servers.leader().propose(Bytes::from_static(b"x")).await.unwrap();
+        let began = Instant::now();
+        for id in 1..=3 {
+            servers.restart(id, seed).await;
+        }
+        while !servers.all.iter().any(Consensus::has_lease) {
+            assert!(began.elapsed() < ms(1200), "seed {seed}: no leader");
+            sleep(ms(1)).await;
+        }
+        assert!(began.elapsed() >= ms(600), "seed {seed}: {:?}", began.elapsed());
     });
 }
 
