@@ -35,12 +35,15 @@ pub(super) fn outcome(state: &State, datacenter: usize) -> Result<String, String
         contents: &contents,
         stores: present(named.to_vec(), &contents),
     };
-    // Only the server that would recover reads the settings in the backup, which may name further stores.
+    // Only the server that would recover reads the settings in the backup, which may name further stores. With recovery
+    // off, there is no such server.
     let narrow = view(&named);
     let mut full = view(&named);
-    for _ in &state.stores {
-        named.extend(full.latest().iter().flat_map(|latest| &latest.settings.stores));
-        full = view(&named);
+    if state.layout.recovery_after.is_some() {
+        for _ in &state.stores {
+            named.extend(full.latest().iter().flat_map(|latest| &latest.settings.stores));
+            full = view(&named);
+        }
     }
 
     let mut outcome = None;

@@ -93,3 +93,9 @@ fn all_servers_restart_during_a_flood_and_gossip_lacks_the_smallest() {
 fn a_check_is_registered_again_after_its_ttl_has_expired() {
     assert_passes(run_agents, 120, 1_799_544_982_601);
 }
+
+/// No server can read which further store the backup names.
+#[test]
+fn the_only_configured_store_lags_while_recovery_is_off() {
+    assert_passes(run_unattended, 500, 1_799_553_249_254);
+}
