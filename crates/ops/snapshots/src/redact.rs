@@ -1,4 +1,4 @@
-//! Removes secrets from a snapshot, so that it can be shared for support; `docs/reference/backup.md` describes this for operators.
+//! Removes secrets from a snapshot, so that it can be shared for support; `docs/reference/snapshots.md` describes this for operators.
 //!
 //! | kept | redacted |
 //! | --- | --- |

@@ -100,10 +100,12 @@ pages! {
 
     undo: "guides/undo.md",
     backup: "guides/backup.md",
+    bucket: "guides/bucket.md",
     recover: "guides/recover.md",
+    recover_taken_over: "guides/recover-taken-over.md",
     troubleshooting: "guides/troubleshooting.md",
     repair: "guides/repair.md",
-    snapshots: "reference/backup.md",
+    snapshots: "reference/restore.md",
     snapshot_agent: "reference/snapshot-agent.md",
     rebuild: "../tests/cluster/tests/it/guides/rebuild.md",
 

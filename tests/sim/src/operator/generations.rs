@@ -68,7 +68,7 @@ impl Operator<'_> {
         let lost_at = self.cluster.slots.iter().map(|slot| slot.wall.now_ms()).max();
         self.pause(1_000..40_000).await;
         let new = self.cluster.add_slot();
-        // Only its clock makes a rebuild the newer generation; see "A wrong clock" in `docs/reference/backup.md`.
+        // Only its clock makes a rebuild the newer generation; see "A wrong clock" in `docs/reference/rebuild.md`.
         while Some(self.cluster.slots[new].wall.now_ms()) <= lost_at {
             sleep(Duration::from_millis(100)).await;
         }
