@@ -71,11 +71,14 @@ macro_rules! pages {
 pages! {
     install: "start/install.md",
     getting_started: "start/getting-started.md",
+    uninstall: "start/uninstall.md",
 
     deploy: "guides/deploy.md" with ["haproxy", "dnsmasq", "prometheus"],
     checks: "guides/checks.md",
     resolver: "guides/resolver.md" with ["dnsmasq", "unbound"],
+    containers: "guides/containers.md" with ["dnsmasq"],
     keys: "guides/keys.md",
+    consul_template: "guides/consul-template.md",
     outages: "guides/outages.md",
     locks: "guides/locks.md",
     patroni: "guides/patroni.md",
@@ -86,10 +89,12 @@ pages! {
     dns: "reference/dns.md",
 
     production: "guides/production.md",
+    single_server: "guides/single-server.md",
     automation: "guides/automation.md",
     kubernetes: "guides/kubernetes.md",
     regions: "guides/regions.md",
     machines: "guides/cluster.md",
+    stolen_server: "guides/stolen-server.md",
     datacenters: "guides/datacenters.md",
     monitoring: "guides/monitoring.md" with ["prometheus"],
 
