@@ -69,6 +69,7 @@ macro_rules! pages {
 }
 
 pages! {
+    readme: "../README.md",
     install: "start/install.md",
     getting_started: "start/getting-started.md",
     uninstall: "start/uninstall.md",
