@@ -15,5 +15,5 @@ has_survived() {
   voters 3
   prints '^upgrade$' consul kv get before
   consul kv put after upgrade
-  consul snapshot verify before-upgrade.snap
+  consul snapshot verify -identity=recovery.key before-upgrade.snap.age
 }
