@@ -8,6 +8,7 @@
 //! Its groups of flags are structs, which the macro `flags!` declares, so a misspelled flag does not compile.
 
 mod arguments;
+pub(crate) mod days;
 pub(crate) mod fields;
 
 use std::fmt::Write as _;
@@ -17,7 +18,6 @@ pub(crate) use self::arguments::ArgumentKind;
 pub(crate) use self::fields::{GoTime, Ordered, Pairs, flags};
 pub use config::spelling::nearest;
 
-use gocompat::GoDuration;
 use gocompat::strconv::{parse_bool, parse_int, parse_uint};
 
 /// Type and default of a flag's value.
@@ -31,7 +31,7 @@ pub enum Value {
     Int(i64),
     /// An unsigned integer.
     Uint(u64),
-    /// A duration in Go's syntax, as is the default; an empty default means none.
+    /// A duration in Go's syntax, which may begin with days; an empty default means none.
     Duration(&'static str),
     /// A string; the flag can be repeated.
     List,
@@ -100,7 +100,8 @@ impl Flag {
         self.help
     }
 
-    fn check(&self, text: &str) -> Result<(), ParseError> {
+    /// Checks a value, and returns it as commands read it.
+    fn accept(&self, text: &str) -> Result<String, ParseError> {
         let checked = match self.value {
             Value::Text(_) | Value::List => Ok(()),
             Value::Switch(_) => parse_bool(text).map(drop).ok_or_else(|| {
@@ -111,11 +112,13 @@ impl Flag {
             }),
             Value::Int(_) => parse_int(text).map(drop).map_err(|error| self.invalid(text, &error.to_string())),
             Value::Uint(_) => parse_uint(text).map(drop).map_err(|error| self.invalid(text, &error.to_string())),
-            Value::Duration(_) => GoDuration::parse(text)
-                .map(drop)
-                .map_err(|error| self.invalid(text, &error.to_string())),
+            Value::Duration(_) => {
+                return days::to_go_syntax(text)
+                    .map_err(|reason| ParseError::Invalid(self.invalid(text, &reason)));
+            }
         };
-        checked.map_err(ParseError::Invalid)
+        checked.map_err(ParseError::Invalid)?;
+        Ok(text.to_owned())
     }
 
     fn invalid(&self, text: &str, reason: &str) -> String {
@@ -248,8 +251,7 @@ impl Syntax {
                     }
                 },
             };
-            flag.check(&value)?;
-            given.push((flag.name, value));
+            given.push((flag.name, flag.accept(&value)?));
         }
         words.extend(rest.cloned());
         Ok(Parsed { given, arguments: words, has_dashes })
@@ -484,6 +486,9 @@ mod tests {
         assert_eq!((flags.flags, flags.protocol), (Some(31), -3));
         assert_eq!(flags.join, ["a", "b"]);
         assert_eq!(TryFlags::read(&parsed).wait.to_std(), Some(Duration::from_secs(90)));
+
+        let in_days = TryFlags::read(&parse("-wait=30d").unwrap());
+        assert_eq!(in_days.wait.to_std(), Some(Duration::from_hours(720)));
 
         let untouched = parse("").unwrap();
         let flags = MoreFlags::read(&untouched);

@@ -5,11 +5,12 @@ pub(crate) mod step;
 use std::path::PathBuf;
 
 use anyhow::{Result, anyhow, bail};
+use config::key::Shape;
 use config::{Arguments, Document, keys};
 use wording::labeled;
 
 use crate::flags::fields::{self, Each};
-use crate::flags::{Flag, Ordered, Parsed, flags};
+use crate::flags::{Flag, Ordered, Parsed, days, flags};
 
 flags! {
     /// Flags that name configuration files.
@@ -232,6 +233,15 @@ pub(crate) fn file_arguments(parsed: &Parsed) -> Result<Arguments> {
     Ok(arguments)
 }
 
+/// Returns the value of a flag as its key takes it. An invalid duration stays, so that it gets the configuration's error.
+fn setting_text(flag: &Flag, text: &str) -> String {
+    let is_duration = keys::KEYS.find(flag.key()).is_some_and(|key| key.shape == Shape::Duration);
+    if is_duration && let Ok(duration) = days::to_go_syntax(text) {
+        return duration;
+    }
+    text.to_owned()
+}
+
 /// Converts the flags into the input of [`config::load`].
 pub(crate) fn arguments(parsed: &Parsed) -> Result<Arguments> {
     let ModeFlags { dev, dc, .. } = ModeFlags::read(parsed);
@@ -241,7 +251,7 @@ pub(crate) fn arguments(parsed: &Parsed) -> Result<Arguments> {
     // An empty flag comes from a variable that isn't set, and must not replace the value of a file.
     for (name, text) in parsed.given_flags().filter(|(_, text)| !text.trim().is_empty()) {
         if let Some(flag) = ROLE.iter().chain(SETTINGS).find(|flag| flag.name() == name) {
-            set(flag.key(), text)?;
+            set(flag.key(), &setting_text(flag, text))?;
         }
     }
     if let Some(dir) = DataDirFlag::read(parsed).data_dir {
@@ -254,4 +264,21 @@ pub(crate) fn arguments(parsed: &Parsed) -> Result<Arguments> {
     }
     arguments.flags = flags;
     Ok(arguments)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_durations_have_days() {
+        for (name, text, expected) in [
+            ("log-rotate-duration", "7d", "168h0m0s"),
+            ("retry-interval", "5", "5"),
+            ("node", "7d", "7d"),
+        ] {
+            let flag = SETTINGS.iter().find(|flag| flag.name() == name).unwrap();
+            assert_eq!(setting_text(flag, text), expected, "{name}");
+        }
+    }
 }

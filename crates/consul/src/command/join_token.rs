@@ -51,7 +51,7 @@ pub(super) const CREATE: Syntax = Syntax {
     about: "Create a join token and print it. An agent that is started with it gets a certificate, the gossip key, the \
             cluster's settings and its own ACL token. The cluster must have its own authority, as after 'consul setup'.",
     example: "consul join-token create -server -uses=2\n\
-              consul join-token create -ttl=24h -address=consul.example.com\n\
+              consul join-token create -ttl=7d -address=consul.example.com\n\
               consul join-token create -lasting -server -save-secret=server.token",
     flags: &[CreateFlags::TABLE, output::FORMAT, SAVE_SECRET, http::DATACENTER, http::AGENT],
 };

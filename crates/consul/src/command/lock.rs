@@ -407,8 +407,8 @@ fn is_orderly_stop(status: ExitStatus, received: SignalKind) -> bool {
 }
 
 fn try_time(text: &str) -> Result<Duration> {
-    let time =
-        GoDuration::parse(text).map_err(|error| anyhow!("Error parsing try timeout: {error}"))?;
+    let time = GoDuration::parse_with_days(text)
+        .map_err(|error| anyhow!("Error parsing try timeout: {error}"))?;
     match u64::try_from(time.0) {
         Ok(nanoseconds) if nanoseconds > 0 => Ok(Duration::from_nanos(nanoseconds)),
         _ => Err(anyhow!("Try timeout must be positive")),

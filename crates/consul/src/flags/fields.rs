@@ -184,7 +184,7 @@ impl Field for Each {
     }
 }
 
-/// A duration in Go's syntax, as it was written.
+/// A duration in Go's syntax: as it was written, but with hours in place of days.
 pub(crate) struct GoTime(pub(crate) String);
 
 impl GoTime {

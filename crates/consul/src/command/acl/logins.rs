@@ -247,7 +247,7 @@ fn apply(
         ("Description", Description::read(parsed).description),
         ("Type", method.r#type),
         ("DisplayName", method.display_name),
-        ("MaxTokenTTL", method.max_token_ttl),
+        ("MaxTokenTTL", method.max_token_ttl.map(|ttl| ttl.0)),
         ("TokenLocality", method.token_locality),
         ("AuthMethod", given(MethodFilter::read(parsed).method)),
         ("Selector", rule.selector.or(rule.all.then(String::new))),

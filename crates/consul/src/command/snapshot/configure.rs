@@ -7,7 +7,6 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, ensure};
 use backup::location::{normalize_store, parse_store};
 use client::{BackupChange, BackupRules, BackupStatus, BackupTest, Client, QueryOptions};
-use gocompat::GoDuration;
 use snapshots::seal::Recipient;
 use wording::labeled;
 
@@ -40,7 +39,7 @@ flags! {
         /// Number of monthly snapshots to keep as well.
         retain_monthly: Option<u64> as "number",
         /// Time for which every point can be restored, such as 14d; at first 7d.
-        continuous_retain: Option<String> as "time",
+        continuous_retain: Option<GoTime> as "time",
         /// Change nothing, and list what the rules would remove. This machine must be able to list the stores.
         dry_run: bool,
     }
@@ -66,12 +65,6 @@ pub(crate) const CONFIGURE: Syntax = Syntax {
 
 fn duration(flag: &str, time: Option<GoTime>) -> Result<Option<Duration>> {
     time.map(|it| it.to_std().with_context(|| format!("-{flag} must not be negative"))).transpose()
-}
-
-fn retention(text: &str) -> Result<Duration> {
-    let time = GoDuration::parse_with_days(text).context("Invalid -continuous-retain")?;
-    ensure!(time.0 >= 0, "-continuous-retain must not be negative");
-    Ok(time.to_std())
 }
 
 fn change(parsed: &Parsed) -> Result<BackupChange> {
@@ -100,7 +93,7 @@ fn change(parsed: &Parsed) -> Result<BackupChange> {
             retain_daily: flags.retain_daily,
             retain_weekly: flags.retain_weekly,
             retain_monthly: flags.retain_monthly,
-            continuous_retain: flags.continuous_retain.as_deref().map(retention).transpose()?,
+            continuous_retain: duration("continuous-retain", flags.continuous_retain)?,
         },
     })
 }

@@ -1,7 +1,7 @@
 //! The flags and help texts of `acl auth-method`, `binding-rule` and `templated-policy`.
 
 use crate::command::acl::syntax::{Description, Meta, NoMerge, Variables, printing};
-use crate::flags::{Syntax, flags};
+use crate::flags::{GoTime, Syntax, flags};
 use crate::http::{AGENT, DATACENTER, STALE};
 use crate::output::FORMAT;
 
@@ -31,7 +31,7 @@ flags! {
         /// Name to show to people.
         display_name: Option<String> as "text",
         /// Lifetime of its tokens, from 1m to 24h. [default: unlimited]
-        max_token_ttl: Option<String> as "time",
+        max_token_ttl: Option<GoTime> as "time",
         /// Where its tokens are valid: local or global. [default: local]
         token_locality: Option<String> as "scope",
         /// Configuration as JSON, @FILE, or - for standard input.
