@@ -28,7 +28,7 @@ use crate::output::progress::ProgressMeter;
 flags! {
     /// Flag for a point of a continuous backup.
     struct AtFlag {
-        /// Use the state at this point of a continuous backup: an index, a time with its zone, an age such as -1d, or latest.
+        /// Use the state at this point of a continuous backup: an index, a time with its zone, an age such as 1d, or latest.
         /// The argument is then a store.
         at: Option<String> as "point",
     }

@@ -16,7 +16,7 @@ flags! {
     pub(crate) struct RebuildFlags {
         /// Identity file to decrypt the backup with.
         identity: Vec<String> as "file",
-        /// Restore this point of the store: an index, a time with its zone, an age such as -1d, or latest.
+        /// Restore this point of the store: an index, a time with its zone, an age such as 1d, or latest.
         at: Option<String> as "point",
         /// Restore this timeline of the store; the first characters of its id suffice.
         timeline: Option<String> as "id",

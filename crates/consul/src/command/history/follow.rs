@@ -44,7 +44,7 @@ flags! {
         /// Leave out the objects' contents: Before and After are null.
         no_values: bool,
         /// Begin after this point, unless the cursor file has a position: an index, a time with its zone, or an age such as
-        /// -10m.
+        /// 10m.
         since: Option<String> as "point",
     }
 }

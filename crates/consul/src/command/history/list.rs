@@ -25,7 +25,7 @@ flags! {
         diff: bool,
         /// Maximum number of rows, or of changes with -format=json; 0 for all.
         limit: u64 as "number" = 100,
-        /// Show only changes after this point: an index, a time with its zone, or an age such as -10m.
+        /// Show only changes after this point: an index, a time with its zone, or an age such as 10m.
         since: Option<String> as "point",
         /// Read the continuous backup in this store instead of the servers: a directory or a URL. Storage flags and the
         /// snapshot agent's files complete it, as for 'consul snapshot list'.
@@ -42,7 +42,7 @@ pub(crate) const SYNTAX: Syntax = Syntax {
             acl = \"read\". The restore of a whole snapshot is listed under every filter, because it has replaced all \
             objects. With -format=json, print an array with an element for each changed object.",
     example: "consul history list -prefix=app/\n\
-              consul history list -kind=policy,role,token -since=-24h\n\
+              consul history list -kind=policy,role,token -since=24h\n\
               consul history list -name=config/db -diff\n\
               consul history list -store=s3://backups/consul-snapshot -identity=key.txt",
     flags: &[

@@ -357,7 +357,7 @@ fn each_refusal_says_what_to_do() {
     for (line, response, expected) in [
         ("history list", conflict("disabled"), "'consul history enable'"),
         ("history list", (404, json!("")), "one of HashiCorp's"),
-        ("history list -since=-1h", gone("expired"), "it begins after index 7"),
+        ("history list -since=1h", gone("expired"), "it begins after index 7"),
         (
             "history undo 7",
             conflict("changed"),
@@ -415,7 +415,7 @@ fn invalid_command_lines_send_no_request() {
     let mock = agent([]);
     for (line, expected) in [
         ("history list -kind=kv,key", "Invalid -kind \"key\""),
-        ("history list -since=10m", "Invalid -since \"10m\""),
+        ("history list -since=10x", "Invalid -since \"10x\""),
         ("history list -accessor=deploy", "Invalid -accessor"),
         ("history list app/", "Unexpected argument"),
         ("history undo", "Error! Missing INDEX"),

@@ -21,7 +21,7 @@ flags! {
         no_undo: bool,
         /// In the undo of a whole restore, make the tokens valid again that the cluster has deleted.
         revive_deleted_tokens: bool,
-        /// With -author, undo the changes after this point: an index, a time with its zone, or an age such as -10m.
+        /// With -author, undo the changes after this point: an index, a time with its zone, or an age such as 10m.
         since: Option<String> as "point",
         /// Leave what others have written since, list it, and undo the rest.
         skip_changed: bool,
@@ -42,7 +42,7 @@ pub(crate) const UNDO: Syntax = Syntax {
             writes. It needs a management token.",
     example: "consul history undo -dry-run 4711\n\
               consul history undo 4711\n\
-              consul history undo -author=6f1c20aa -since=-10m -skip-changed",
+              consul history undo -author=6f1c20aa -since=10m -skip-changed",
     flags: &[DryRunFlag::TABLE, UndoFlags::TABLE, output::FORMAT, http::AGENT, http::DATACENTER],
 };
 

@@ -21,7 +21,7 @@ use crate::output::{self, print_chunked};
 flags! {
     /// Flags of `kv get`.
     struct GetFlags {
-        /// Read the keys as they were at a point in history: an index, a time with its zone, or an age such as -10m. Needs write
+        /// Read the keys as they were at a point in history: an index, a time with its zone, or an age such as 10m. Needs write
         /// access to them.
         at: Option<String> as "point",
         /// Encode values in base64.
@@ -54,8 +54,8 @@ pub(crate) const GET: Syntax = Syntax {
     example: "consul kv get config/db\n\
               consul kv get -detailed config/db\n\
               consul kv get -recurse config/\n\
-              consul kv get -at=-10m config/db\n\
-              consul kv get -store=/mnt/backups -identity=recovery.key -at=-30d config/db\n\
+              consul kv get -at=10m config/db\n\
+              consul kv get -store=/mnt/backups -identity=recovery.key -at=30d config/db\n\
               consul kv get -keys -separator= config/",
     flags: &[
         GetFlags::TABLE,

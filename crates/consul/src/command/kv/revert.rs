@@ -13,7 +13,7 @@ use crate::{http, keys, output};
 flags! {
     /// Flags of `kv revert`.
     struct RevertFlags {
-        /// Point to return to: an index, a time with its zone, or an age such as -10m. Required.
+        /// Point to return to: an index, a time with its zone, or an age such as 10m. Required.
         at: Option<String> as "point",
         /// Also write the keys of sessions: those that are locked now, or were at the point.
         force: bool,
@@ -33,7 +33,7 @@ pub(crate) const REVERT: Syntax = Syntax {
             not at all. The keys of sessions are listed and left alone, unless -force is given; locks are never acquired \
             again.",
     example: "consul kv revert -at=4710 config/db\n\
-              consul kv revert -at=-10m -recurse -dry-run config/",
+              consul kv revert -at=10m -recurse -dry-run config/",
     flags: &[RevertFlags::TABLE, DryRunFlag::TABLE, output::FORMAT, http::AGENT, http::DATACENTER],
 };
 

@@ -40,7 +40,7 @@ pub(crate) const BUILD: Syntax = Syntax {
          be omitted."
     ),
     example: "consul snapshot build -at=4710 s3://backups/consul-snapshot before.snap\n\
-              consul snapshot build -at=-10m -identity=key.txt -encrypt-to=age1… /var/backups/consul before.snap.age\n\
+              consul snapshot build -at=10m -identity=key.txt -encrypt-to=age1… /var/backups/consul before.snap.age\n\
               consul snapshot build -at=latest -for=current -datacenter=dc1 /var/backups/consul back.snap",
     flags: &[
         point::AT,

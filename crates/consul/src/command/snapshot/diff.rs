@@ -27,7 +27,7 @@ flags! {
     struct DiffFlags {
         /// Compare with the current state of the cluster.
         live: bool,
-        /// Compare the state at this point of a continuous backup: an index, a time with its zone, an age such as -1d, or
+        /// Compare the state at this point of a continuous backup: an index, a time with its zone, an age such as 1d, or
         /// latest. Give two, or one with -live.
         at: Vec<String> as "point",
     }
@@ -44,7 +44,7 @@ pub(crate) const DIFF: Syntax = Syntax {
     ),
     example: "consul snapshot diff monday.snap tuesday.snap\n\
               consul snapshot diff -live monday.snap\n\
-              consul snapshot diff -at=-1h -at=latest /var/backups/consul\n\
+              consul snapshot diff -at=1h -at=latest /var/backups/consul\n\
               consul snapshot diff -format=json monday.snap tuesday.snap",
     flags: &[
         DiffFlags::TABLE,

@@ -42,7 +42,7 @@ pub(crate) const REHEARSE: Syntax = Syntax {
             state. It has the cluster's secrets, and is removed at the end; only SIGKILL leaves a consul-rehearsal-* behind.\n\n\
             STORE is as for 'consul snapshot list'. Without -at, its newest state is used.",
     example: "consul snapshot rehearse -identity=recovery.key s3://backups/prod\n\
-              consul snapshot rehearse -at=-1d -format=json /var/backups/consul",
+              consul snapshot rehearse -at=1d -format=json /var/backups/consul",
     flags: &[
         FORMAT,
         point::AT,

@@ -240,7 +240,7 @@ pub(crate) const RESTORE: Syntax = Syntax {
               consul snapshot restore /var/backups/consul latest\n\
               consul snapshot restore -at=2027-01-12T09:14:00Z -kv-prefix=app/ s3://backups/consul-snapshot\n\
               consul snapshot restore -dry-run backup.snap\n\
-              consul snapshot restore -at=-1h -kv-key=app/db/pool /var/backups/consul\n\
+              consul snapshot restore -at=1h -kv-key=app/db/pool /var/backups/consul\n\
               consul snapshot restore -only=kv,queries backup.snap\n\
               consul snapshot restore -kv-prefix=app/ -into-prefix=app-restored/ backup.snap\n\
               consul snapshot restore -identity=key.txt s3://backups/dc1.snap.age",

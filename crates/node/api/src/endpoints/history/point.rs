@@ -17,8 +17,6 @@ use crate::endpoints::acl::time;
 pub enum PointError {
     /// It has none of the forms.
     Invalid,
-    /// A duration doesn't say that it counts back from now.
-    NoSign,
     /// A time of day, or a word such as `yesterday`, has no date.
     NoDate,
     /// A date has no time of day.
@@ -33,11 +31,10 @@ impl Display for PointError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Invalid => {
-                "expected an index, a time such as 2027-01-12T09:14:00Z, or an age such as -10m"
+                "expected an index, a time such as 2027-01-12T09:14:00Z, or an age such as 10m"
             }
-            Self::NoSign => "an age begins with a minus, as in -10m, or ends with \"ago\"",
             Self::NoDate => {
-                "the date depends on the time zone; write it out, as in 2027-01-12 09:14 UTC, or use an age such as -1d"
+                "the date depends on the time zone; write it out, as in 2027-01-12 09:14 UTC, or use an age such as 1d"
             }
             Self::NoTimeOfDay => {
                 "the date has no time of day and no time zone; add both, as in 2027-01-12 09:14 UTC"
@@ -54,6 +51,7 @@ impl std::error::Error for PointError {}
 
 /// Parses an index, a time with its zone, an age, or `now` and `latest`, which are the age 0.
 ///
+/// History has no future, so an age needs no minus.
 /// An index may have the form in which commands print it: `index 5120 (2027-01-12T11:02:57.120Z)`.
 ///
 /// # Errors
@@ -69,8 +67,8 @@ pub fn parse_point(text: &str) -> Result<Point, PointError> {
     if let Some(duration) = text.strip_prefix('-').or_else(|| text.strip_suffix(" ago")) {
         return age_ms(duration).map(Point::Age).ok_or(PointError::Invalid);
     }
-    if age_ms(text).is_some() {
-        return Err(PointError::NoSign);
+    if let Some(age) = age_ms(text) {
+        return Ok(Point::Age(age));
     }
     if let Some(seconds) = text.strip_prefix('@') {
         let ms = parse_u64(seconds.as_bytes()).and_then(|it| it.checked_mul(1000));
@@ -211,6 +209,8 @@ mod tests {
             ("@1893456000", NEW_YEAR),
             ("now", Point::Age(0)),
             ("latest", Point::Age(0)),
+            ("10m", Point::Age(600_000)),
+            ("7d", Point::Age(7 * DAY_MS)),
             ("-10m", Point::Age(600_000)),
             ("-1h0.5s", Point::Age(3_600_500)),
             ("-1d", Point::Age(DAY_MS)),
@@ -232,7 +232,6 @@ mod tests {
                 &[too_large.as_str(), "2030-01-01 25:00Z", "12/01/27 09:14Z", "@x"],
                 PointError::Invalid,
             ),
-            (&["10m", "1d"], PointError::NoSign),
             (&["09:14", "9:14:00 UTC", "yesterday", "Today 09:14"], PointError::NoDate),
             (&["2030-01-01", "2030-01-01 UTC"], PointError::NoTimeOfDay),
             (&["2030-01-01T00:00:00", "2030/01/01 00:00"], PointError::NoZone),
