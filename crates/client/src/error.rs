@@ -1,5 +1,7 @@
 //! Errors of calls to an agent.
 
+mod response;
+
 use std::error::Error as _;
 use std::io;
 use std::path::PathBuf;
@@ -49,9 +51,17 @@ pub enum Error {
         /// The reason.
         why: String,
     },
-    /// The response has a status that is not a success.
-    #[error("Unexpected response code: {code} ({body})")]
+    /// The response has a status that is not a success. For a mistake in the request, the text is only the agent's reason.
+    #[error("{}", response::describe(*code, body))]
     Unexpected {
+        /// The HTTP status code.
+        code: u16,
+        /// The beginning of the body.
+        body: String,
+    },
+    /// The server of a [`Webhook`](crate::Webhook) has responded with a status that is not a success.
+    #[error("{}", response::with_status(*code, body))]
+    Webhook {
         /// The HTTP status code.
         code: u16,
         /// The beginning of the body.
@@ -78,6 +88,16 @@ pub enum Error {
 }
 
 impl Error {
+    /// Returns the text for a report that no script for Consul reads: the agent's reason alone, whatever the status.
+    pub fn plain_text(&self) -> String {
+        if let Self::Unexpected { body, .. } = self
+            && let Some(reason) = response::reason(body)
+        {
+            return reason.to_owned();
+        }
+        self.to_string()
+    }
+
     /// Returns whether the servers or the agent have no room for a write. Nothing was changed, and repeating it doesn't help.
     pub fn is_full(&self) -> bool {
         matches!(self, Self::Unexpected { code: 507, .. })

@@ -139,7 +139,7 @@ impl Webhook {
     pub async fn send(&self, index: u64, body: String) -> Result<String, Error> {
         match self.exchange(Some(index), body.into()).await? {
             WebhookResponse { status: 200..300, body, .. } => Ok(body),
-            WebhookResponse { status, body, .. } => Err(Error::Unexpected { code: status, body }),
+            WebhookResponse { status, body, .. } => Err(Error::Webhook { code: status, body }),
         }
     }
 

@@ -121,11 +121,11 @@ async fn ask_agent(client: &Client, sample: Duration) -> Vec<Finding> {
             .finding("agent", "the agent lacks /v1/agent/doctor")
             .remedy("Ask an agent that isn't HashiCorp's"),
         Ok(Err(error @ Error::Unexpected { code: 403, .. })) => {
-            Unchecked.finding("agent", error.to_string()).remedy(
+            Unchecked.finding("agent", error.plain_text()).remedy(
                 "Use a token that may read the agent; during an outage, use acl.tokens.agent_recovery or read the agent's log",
             )
         }
-        Ok(Err(error)) => Critical.finding("agent", error.to_string()).remedy(
+        Ok(Err(error)) => Critical.finding("agent", error.plain_text()).remedy(
             "Check -http-addr; if the agent does not start, run `consul doctor -config-dir=DIR -data-dir=DIR`",
         ),
         Err(_) => Critical

@@ -121,7 +121,7 @@ mod tests {
     fn reports_rejected_events() {
         let large = MockResponse::status(500, "user event exceeds limit of 512 bytes");
         let (status, output, _) = event(&["-name=x", "large"], &large);
-        let expected = "Error firing event: Unexpected response code: 500 (user event exceeds limit of 512 bytes)\n";
+        let expected = "Error firing event: user event exceeds limit of 512 bytes\n";
         assert_eq!((status, output.as_str()), (1, expected));
 
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();

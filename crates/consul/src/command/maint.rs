@@ -221,9 +221,7 @@ Service:
             (&[], "Error getting checks: "),
         ] {
             let (status, output, _) = maint(flags, &unknown);
-            let expected = format!(
-                "{beginning}Unexpected response code: 404 (No service registered with ID \"x\")\n"
-            );
+            let expected = format!("{beginning}No service registered with ID \"x\"\n");
             assert_eq!((status, output), (1, expected), "{flags:?}");
         }
     }

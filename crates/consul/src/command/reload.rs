@@ -83,7 +83,7 @@ mod tests {
         let printed = consul(&["reload", &flag], b"", &[]);
         assert_eq!(
             (printed.status, printed.text()),
-            (1, "Error reloading: Unexpected response code: 500 (Config has invalid keys: x)\n")
+            (1, "Error reloading: Config has invalid keys: x\n")
         );
         assert_eq!(mock.request_lines(), ["PUT /v1/agent/reload?report="]);
     }

@@ -143,7 +143,7 @@ mod tests {
         for (mock, flags, expected) in [
             (&agent, "-port=65536", "-port must be at most 65535"),
             (&agent, &*format!("-port={taken}"), "Error listening on 127.0.0.1:"),
-            (&other, "", "Error querying Consul agent: Unexpected response code: 404"),
+            (&other, "", "Error querying Consul agent: no agent"),
             (&older, "", "The agent has release 0.6.0, and this console is that of"),
             (&hashicorp, "", "This is HashiCorp's agent."),
         ] {

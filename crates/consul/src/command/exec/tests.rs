@@ -219,31 +219,11 @@ fn in_another_datacenter_the_session_is_bound_to_a_server() {
 #[test]
 fn reports_rejected_requests_and_cleans_up() {
     for (line, output, cleared) in [
-        (
-            "GET /v1/agent/self",
-            "Error querying Consul agent: Unexpected response code: 500 (no)\n",
-            0,
-        ),
-        (
-            "PUT /v1/session/create",
-            "Failed to create session: Unexpected response code: 500 (no)\n",
-            0,
-        ),
-        (
-            "PUT /v1/kv/_rexec/s/job?acquire=s",
-            "Failed to create job file: Unexpected response code: 500 (no)\n",
-            2,
-        ),
-        (
-            "PUT /v1/event/fire/_rexec",
-            "Failed to fire event: Unexpected response code: 500 (no)\n",
-            2,
-        ),
-        (
-            "GET /v1/kv/_rexec/s/?keys=",
-            "Failed to read results: Unexpected response code: 500 (no)\n",
-            2,
-        ),
+        ("GET /v1/agent/self", "Error querying Consul agent: no\n", 0),
+        ("PUT /v1/session/create", "Failed to create session: no\n", 0),
+        ("PUT /v1/kv/_rexec/s/job?acquire=s", "Failed to create job file: no\n", 2),
+        ("PUT /v1/event/fire/_rexec", "Failed to fire event: no\n", 2),
+        ("GET /v1/kv/_rexec/s/?keys=", "Failed to read results: no\n", 2),
     ] {
         let agent = agent(&[&[]], Some((line, 500, "no")));
         let (printed, received) = exec(&agent, &["true"]);

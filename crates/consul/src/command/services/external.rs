@@ -106,7 +106,8 @@ pub(super) async fn deregister(client: &Client, id: &str) -> Result<()> {
 pub(super) fn suggest(error: client::Error) -> anyhow::Error {
     match error {
         client::Error::Unexpected { code: 404, .. } => {
-            anyhow!("{error}; a service without an agent needs -external")
+            let reason = error.to_string();
+            anyhow!("{}; a service without an agent needs -external", reason.trim_end_matches('.'))
         }
         other => other.into(),
     }

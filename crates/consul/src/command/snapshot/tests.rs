@@ -335,7 +335,7 @@ fn reports_errors_of_a_restore() {
     let printed = run(&mock, &["restore", "-"], b"x");
     assert_eq!(
         printed.error(),
-        "Error restoring snapshot: Unexpected response code: 500 (failed to decompress snapshot: gzip: invalid header)\n"
+        "Error restoring snapshot: failed to decompress snapshot: gzip: invalid header\n"
     );
     let cases: &[(&[&str], &str)] = &[
         (&["restore"], "Missing FILE argument\n"),

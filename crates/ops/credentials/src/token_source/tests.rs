@@ -151,8 +151,7 @@ async fn failed_logins_are_spaced_and_read_the_bearer_token_again() {
     let (agent, (_dir, path)) = (FakeAgent::default(), file_with("old"));
     let client = agent.client("", &login(&path));
     for _ in 0..10 {
-        let expected =
-            "login with auth method \"ci\": Unexpected response code: 500 (the JWT has expired)";
+        let expected = "login with auth method \"ci\": the JWT has expired";
         assert_eq!(used(&client).await, expected);
     }
     assert_eq!(agent.0.lock().attempts, 1);
