@@ -3,6 +3,7 @@
 //! It asks an agent through the client, so it also works with an agent of HashiCorp's. Start with [`collect`].
 
 pub mod health;
+mod outage;
 pub mod releases;
 mod report;
 

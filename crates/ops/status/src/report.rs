@@ -14,6 +14,7 @@ use model::upgrade::too_old;
 use serde::Serialize;
 
 use crate::health::{few, reason, since, unattended, within};
+use crate::outage;
 use crate::releases::{RELEASE_TAG, is_refused};
 
 /// The time for each response. Resolving the token may wait 7 s for a leader, and the read as long again.
@@ -35,7 +36,7 @@ pub struct Report {
     pub problems: Vec<Finding>,
     /// What this agent can never examine, an upgrade that is not finished, and snapshots from before a loss.
     pub notes: Vec<String>,
-    /// Whether no problem is `Unchecked`.
+    /// Whether there is a leader, and no problem is `Unchecked`.
     #[serde(rename = "Complete")]
     pub is_complete: bool,
 }
@@ -105,17 +106,25 @@ pub async fn collect(client: &Client, remedy: Remedy) -> Result<Report> {
         leader => leader,
     };
     let mut report = Report::default();
-    if let Some(finding) = leader.as_ref().err().and_then(no_server) {
+    if let Some(unreachable) = leader.as_ref().err().and_then(servers_unreachable) {
         // Without a server no token can be resolved, so nothing else is known.
         let _ = client.acl_notices().take();
-        report.problems.push(finding);
+        let mut findings = findings.unwrap_or_default();
+        findings.retain(|finding| finding.severity <= Warning);
+        let cause = outage::take_cause(&mut findings).unwrap_or(unreachable);
         if let Some(members) = members.ok().filter(|it| !it.is_empty()) {
-            report.add_members(&members);
+            report.add_members(&members, outage::names_servers(&findings));
         }
-        report.problems.extend(findings.into_iter().flatten().filter(|it| it.severity <= Warning));
+        report.problems.extend(findings);
+        outage::merge(cause, &mut report.problems);
         return Ok(report);
     }
     report.leader = report.known("leader", leader, remedy);
+    let mut findings = report.known("doctor", findings, remedy).unwrap_or_default();
+    let mut cause = outage::take_cause(&mut findings);
+    if cause.is_none() && report.leader.as_deref() == Some("") {
+        cause = Some(outage::unexplained());
+    }
     if let Some(state) = report.known("servers", servers, remedy) {
         report.add_servers(&state);
     }
@@ -124,7 +133,7 @@ pub async fn collect(client: &Client, remedy: Remedy) -> Result<Report> {
         visible(it, "the token may read no node, or the agent has no server that resolves it")
     });
     if let Some(members) = report.known("agents", members, remedy) {
-        report.add_members(&members);
+        report.add_members(&members, cause.is_some() && outage::names_servers(&findings));
     }
     if let Some(backup) = report.known("backup", backup, remedy) {
         report.add_backup(backup);
@@ -135,7 +144,9 @@ pub async fn collect(client: &Client, remedy: Remedy) -> Result<Report> {
         let unattended = report.known("external checks", unattended, remedy);
         report.problems.extend(unattended.into_iter().flatten());
     }
-    let findings = report.known("doctor", findings, remedy).unwrap_or_default();
+    if cause.is_some() {
+        findings.retain(|finding| !outage::needs_leader(finding));
+    }
     report.add_findings(findings);
     match report.known(Finding::CAPACITY, capacity, remedy) {
         Some(Ok(capacity)) => report.add_capacity(&capacity),
@@ -143,7 +154,10 @@ pub async fn collect(client: &Client, remedy: Remedy) -> Result<Report> {
         None => {}
     }
     report.problems.sort_by_key(|it| it.severity);
-    report.is_complete = report.problems.iter().all(|it| it.severity != Unchecked);
+    match cause {
+        Some(cause) => outage::merge(cause, &mut report.problems),
+        None => report.is_complete = report.problems.iter().all(|it| it.severity != Unchecked),
+    }
     Ok(report)
 }
 
@@ -152,12 +166,29 @@ pub fn no_server(error: &anyhow::Error) -> Option<Finding> {
     if let Some(finding) = waiting(error) {
         return Some(finding);
     }
+    let mut finding = servers_unreachable(error)?;
+    finding.remedy.push_str(". Meanwhile DNS has only stale answers");
+    Some(finding)
+}
+
+/// Returns the finding for an agent whose request for the leader has reached no server.
+fn servers_unreachable(error: &anyhow::Error) -> Option<Finding> {
     let client::Error::Unexpected { code: 500.., .. } = error.downcast_ref::<client::Error>()?
     else {
         return None;
     };
-    let finding = Critical.finding("servers", format!("this agent reaches no server: {error:#}"));
-    Some(finding.remedy("Check that the servers run, and that their RPC port is open. Meanwhile DNS has only stale answers. The agent's log has a diagnosis"))
+    let message = format!("this agent reaches no server: {}", plain_text(error));
+    Some(Critical.finding("servers", message).remedy(
+        "Check that the servers run, and that their RPC port is open. The agent's log has a diagnosis",
+    ))
+}
+
+/// Returns why a request has failed, without its HTTP status.
+fn plain_text(error: &anyhow::Error) -> String {
+    match error.downcast_ref::<client::Error>() {
+        Some(error) => error.plain_text(),
+        None => format!("{error:#}"),
+    }
 }
 
 /// Returns the finding for a server that waits for a cluster. It answers with 503 and one line, which says what to do.
@@ -205,7 +236,7 @@ impl Report {
     /// Returns a part, or notes why it is unknown.
     fn known<T>(&mut self, part: &str, result: Result<T>, remedy: Remedy) -> Option<T> {
         let note = |error: &anyhow::Error| {
-            self.problems.push(Unchecked.finding(part, format!("{error:#}")).remedy(remedy(error)));
+            self.problems.push(Unchecked.finding(part, plain_text(error)).remedy(remedy(error)));
         };
         result.inspect_err(note).ok()
     }
@@ -224,7 +255,8 @@ impl Report {
         }
     }
 
-    fn add_members(&mut self, members: &[Member]) {
+    /// Adds the releases and the failed agents. `omits_failed_servers` is for an outage whose finding names those.
+    fn add_members(&mut self, members: &[Member], omits_failed_servers: bool) {
         let mut counts = BTreeMap::<_, (usize, usize)>::new();
         for member in members.iter().filter(|it| it.status == Member::ALIVE) {
             let version = member.tags.get("build").and_then(|it| it.split(':').next());
@@ -241,7 +273,9 @@ impl Report {
         self.releases = Some(releases.collect());
         let refused = members.iter().filter(|it| it.status == Member::ALIVE && is_refused(it));
         self.problems.extend(refused.map(|it| Critical.finding("agents", too_old(&it.name))));
-        let failed = members.iter().filter(|it| it.status == Member::FAILED);
+        let is_omitted =
+            |member: &Member| omits_failed_servers && MemberTags::parse(&member.tags).is_server();
+        let failed = members.iter().filter(|it| it.status == Member::FAILED && !is_omitted(it));
         let mut failed = Vec::from_iter(failed.map(|it| it.name.as_str()));
         failed.sort_unstable();
         if !failed.is_empty() {
@@ -328,11 +362,6 @@ impl Report {
         // The doctor repeats the verdict on backups.
         findings
             .retain(|it| it.severity != Info && (it.check != "backup" || self.backup.is_none()));
-        let is_explained =
-            findings.iter().any(|it| it.severity == Critical && it.check == "leader");
-        if self.leader.as_deref() == Some("") && !is_explained {
-            self.problems.insert(0, Critical.finding("leader", "this agent knows no leader"));
-        }
         let (unchecked, found): (Vec<_>, Vec<_>) =
             findings.into_iter().partition(|it| it.severity == Unchecked);
         self.problems.extend(found);

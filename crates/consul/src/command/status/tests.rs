@@ -79,7 +79,6 @@ fn what_is_broken_or_unknown_is_named() {
     let finding = json!({"Severity": "critical", "Check": "disk", "Message": "full", "Remedy": ""});
     let unchecked = |check: &str| json!([{"Severity": "unchecked", "Check": check, "Message": "disks", "Remedy": "Ask"}]);
     for (path, body, status, expected) in [
-        ("status/leader", json!(""), 2, "CRITICAL  leader: this agent knows no leader"),
         (
             "health/services",
             json!([service("db", 0)]),
@@ -137,7 +136,7 @@ fn what_is_broken_or_unknown_is_named() {
         ("operator/capacity", json!(404), 0, "Note: the capacity is unknown: the agent is older."),
         ("operator/capacity", json!(501), 0, "Note: the capacity is unknown: a server is older."),
         ("operator/capacity", json!("garbled"), 1, "UNCHECKED capacity: "),
-        ("agent/doctor", Value::Null, 1, "UNCHECKED doctor: "),
+        ("agent/doctor", Value::Null, 1, "UNCHECKED doctor: Permission denied\n"),
     ] {
         let changes = json!({format!("/v1/{path}"): body});
         let printed = run(&changes, "pretty");
@@ -190,5 +189,48 @@ fn a_server_without_a_leader_shows_why_it_does_not_recover() {
     });
     let printed = run(&changes, "pretty");
     assert_eq!(printed.status, 2);
-    assert!(printed.stdout.contains("CRITICAL  recovery: on s1: no store"), "{printed:?}");
+    for line in
+        ["CRITICAL  leader: this agent knows no leader", "CRITICAL  recovery: on s1: no store"]
+    {
+        assert!(printed.stdout.contains(line), "{printed:?}");
+    }
+}
+
+#[test]
+fn a_missing_leader_is_reported_once_with_its_effects() {
+    let finding = |severity: &str, check: &str, message: &str| json!({"Severity": severity, "Check": check, "Message": message, "Remedy": "Act"});
+    let expected = "
+
+CRITICAL  leader: no leader: 1 of 3 voters can vote. Act.
+    s2 does not respond
+    s3 does not respond
+    Meanwhile writes fail, and so do reads that don't accept stale data.
+    DNS has only stale answers, which may name failed instances.
+    The state of services, backup and capacity is unknown.
+WARNING   agents: failed: n1
+WARNING   disk: s1 has little room. Act.
+";
+    // A server knows no leader or remembers a dead one, and a client agent reaches no server.
+    for leader in [json!(""), json!("10.0.0.2:8300"), json!(500)] {
+        let changes = json!({
+            "/v1/status/leader": leader,
+            "/v1/operator/autopilot/state": 500,
+            "/v1/operator/backup": 500,
+            "/v1/operator/capacity": 500,
+            "/v1/health/services": 500,
+            "/v1/agent/members": [member("s1", "consul", 1), member("s2", "consul", 4), member("n1", "node", 4)],
+            "/v1/agent/doctor": [
+                finding("critical", "leader", "no leader: 1 of 3 voters can vote"),
+                finding("warning", "server", "s2 does not respond"),
+                finding("warning", "server", "s3 does not respond"),
+                finding("warning", "disk", "s1 has little room"),
+                finding("unchecked", "state", "timed out"),
+                finding("unchecked", "lane", "timed out"),
+            ],
+        });
+        let printed = run(&changes, "pretty");
+        assert!(printed.status == 2 && printed.stdout.ends_with(expected), "{printed:?}");
+        let report: Value = serde_json::from_str(&run(&changes, "json").stdout).unwrap();
+        assert_eq!(report["Complete"], false);
+    }
 }
