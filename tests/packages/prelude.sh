@@ -37,6 +37,25 @@ eventually() {
   done
 }
 
+# Writes a new secret key for signing to the file $1, and its public key to $1.gpg. $2 is its passphrase, if it has one.
+make_key() {
+  local home
+  home=$(mktemp -d)
+  local gpg=(gpg --homedir "$home" --batch --quiet --pinentry-mode loopback --passphrase "${2:-}")
+  # The default makes each use of a passphrase take about a second.
+  echo 's2k-count 65536' >"$home/gpg-agent.conf"
+  "${gpg[@]}" --quick-generate-key test ed25519 sign never
+  "${gpg[@]}" --armor --export-secret-keys >"$1"
+  "${gpg[@]}" --export >"$1.gpg"
+  gpgconf --homedir "$home" --kill gpg-agent
+  rm -rf "$home"
+}
+
+# Prints the source for apt that docs/start/install.md shows, with the address $1 and the public key $2.
+apt_source() {
+  echo "deb [signed-by=$2] $1 /"
+}
+
 agent_pid() {
   systemctl show --property=MainPID --value consul.service
 }

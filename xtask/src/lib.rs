@@ -102,6 +102,12 @@ const COMMANDS: &[Command] = &[
         run: package::package,
     },
     Command {
+        name: "release",
+        operands: "--key FILE [--passphrase-file FILE] [--target TRIPLE]… [--binary PATH]… [--output DIRECTORY] [--quick]",
+        about: "make the folder to upload, in target/consul-rs-VERSION: all packages, their bills of materials, checksums and an apt repository; requires what package does, apt-utils and gnupg; --key: the secret OpenPGP key that signs them; --target: a platform besides this machine's; --binary: use this program for its platform instead of building one; --quick: compress lightly",
+        run: package::release::release,
+    },
+    Command {
         name: "sim",
         operands: "[SEED…] [--agents | --locks | --backups | --datacenters | --overload | --operator | --history | --restores | --capacity | --subscriptions | --year | --liveness | --unattended | --crowd [--size AGENTS]] [--seeds N | --cpu-minutes M] [--from SEED] [--seconds S] [--all | --ci [--binary PATH]]",
         about: "simulate whole clusters: the given seeds with their traces, or N new seeds, or as many as take M minutes of CPU (default 6); --from: begin at this seed; --all: share M (default 675) among all scenarios; --ci: the seeds of CI, with --binary in a simulation that is already built; --agents: clusters with client agents, --locks: with clients that take locks, --backups: with snapshot agents, --datacenters: three datacenters, --overload: bulk writers beside sessions, --operator: disasters and their repair, --history: journals, undo and continuous backup, --capacity: a flood of small servers, --subscriptions: the lists that agents keep, --year: a year of two secure datacenters, --liveness: progress beside permanent faults, --unattended: servers that found and recover by themselves, --crowd: large clusters of agents, with times",

@@ -8,6 +8,8 @@ mod formats;
 mod image;
 pub(crate) mod licenses;
 mod man;
+pub(crate) mod release;
+mod sbom;
 mod target;
 
 use std::fs;
@@ -50,7 +52,7 @@ pub(crate) fn package(mut arguments: Arguments) -> Result<()> {
     let target = triple.as_deref().map_or_else(Target::host, Target::parse)?;
     let (binary, host_binary) = (arguments.path("--binary")?, arguments.path("--host-binary")?);
     let destination = arguments.path("--output")?.unwrap_or_else(|| root().join("target/packages"));
-    let gzip_level = if arguments.switch("--quick") { 1 } else { 9 };
+    let gzip_level = gzip_level(&mut arguments);
     let formats = select_formats(&arguments.operands()?, target)?;
     // A build of the checkout could have another version than the given program.
     ensure!(
@@ -69,12 +71,21 @@ pub(crate) fn package(mut arguments: Arguments) -> Result<()> {
     let contents = Contents::collect(target, binary, host_binary, gzip_level)?;
     fs::create_dir_all(&destination)
         .with_context(|| format!("creating {}", destination.display()))?;
+    make_packages(&formats, &contents, &destination)
+}
 
+/// Takes the flag `--quick`, and returns the level of compression.
+fn gzip_level(arguments: &mut Arguments) -> u8 {
+    if arguments.switch("--quick") { 1 } else { 9 }
+}
+
+/// Writes a package of each format into the directory `destination`.
+fn make_packages(formats: &[&Format], contents: &Contents, destination: &Path) -> Result<()> {
     let mut steps = Steps::default();
     for Format { name, make, .. } in formats {
         steps.run(name, || {
-            let work = tempfile::tempdir_in(&destination)?;
-            let file = make(&contents, work.path())?;
+            let work = tempfile::tempdir_in(destination)?;
+            let file = make(contents, work.path())?;
             fs::rename(work.path().join(&file), destination.join(&file))?;
             println!("{}", destination.join(file).display());
             Ok(())

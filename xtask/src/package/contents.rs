@@ -60,6 +60,11 @@ impl Contents {
         })
     }
 
+    /// Returns the name of the release for its platform, such as `consul-rs-1.2.3-linux-amd64`.
+    pub(super) fn platform_name(&self) -> String {
+        format!("{NAME}-{}-{}-{}", self.version, self.target.os, self.target.architecture)
+    }
+
     /// Writes all files into `directory`, which is going to be installed as `prefix`.
     pub(super) fn stage(&self, directory: &Path, prefix: &str) -> Result<()> {
         for (shell, path) in COMPLETIONS {

@@ -90,10 +90,7 @@ pub(super) fn rpm(contents: &Contents, work: &Path) -> Result<String> {
 }
 
 pub(super) fn archive(contents: &Contents, work: &Path) -> Result<String> {
-    let name = format!(
-        "{NAME}-{}-{}-{}",
-        contents.version, contents.target.os, contents.target.architecture
-    );
+    let name = contents.platform_name();
     contents.stage(&work.join(&name), "/usr/local")?;
     let file = format!("{name}.tar");
     run(contents.tar(work, &file, (0, 0)).arg(&name))?;

@@ -62,7 +62,7 @@ pub(super) fn third_party(target: Target) -> Result<String> {
 }
 
 /// Returns the metadata of the third-party crates in the program.
-fn linked_crates(target: Target) -> Result<Vec<Value>> {
+pub(super) fn linked_crates(target: Target) -> Result<Vec<Value>> {
     // `cargo metadata` alone would include what only the features of tests need.
     let tree = output(cargo(&["tree", "--locked", "--package=consul", "--prefix=none"]).args([
         "--edges=normal,no-proc-macro",

@@ -59,17 +59,23 @@ impl Target {
 
     /// Fails unless the file is a program for this platform.
     pub(super) fn verify(self, binary: &Path) -> Result<()> {
-        let (mut header, name) = (Vec::new(), binary.display());
-        File::open(binary)
-            .and_then(|file| file.take(20).read_to_end(&mut header))
-            .with_context(|| format!("reading {name}"))?;
-        match Self::from_header(&header) {
+        let name = binary.display();
+        match Self::of_program(binary)? {
             Some(found) if found == self => Ok(()),
             Some(found) => {
                 bail!("{name} is not a program for {}; pass --target {}", self.triple, found.triple)
             }
             None => bail!("{name} is not a program for {}", self.triple),
         }
+    }
+
+    /// Returns the platform of a program, or `None` if the file is not a program for one of them.
+    pub(super) fn of_program(binary: &Path) -> Result<Option<Self>> {
+        let mut header = Vec::new();
+        File::open(binary)
+            .and_then(|file| file.take(20).read_to_end(&mut header))
+            .with_context(|| format!("reading {}", binary.display()))?;
+        Ok(Self::from_header(&header))
     }
 
     fn from_header(header: &[u8]) -> Option<Self> {
