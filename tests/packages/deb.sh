@@ -1,5 +1,6 @@
 #!/bin/bash
-# Upgrades an older Debian package under a running server, then removes and purges it. `run.sh` runs this in a fresh root.
+# Upgrades the previous release from the signed repository under a running server, then removes and purges the package.
+# `run.sh` runs this in a fresh root.
 source /test/prelude.sh
 export DEBIAN_FRONTEND=noninteractive
 
@@ -17,25 +18,24 @@ prints "Setting up consul (1.22" apt-get -y install consul
 prints "consul setup -h" apt-get -y install /test/old.deb
 test "$(agent_pid)" = 0
 
-step "deb: start the older release"
-# The first release doesn't notify systemd.
-mkdir -p /run/systemd/system/consul.service.d
-printf '%s\n' '[Service]' Type=exec WatchdogSec=0 >/run/systemd/system/consul.service.d/old.conf
-systemctl daemon-reload
+step "deb: start the previous release"
 start_server
 
-step "deb: upgrade without a restart"
+step "deb: refuse the repository with another key"
+apt_source file:/test/repository /etc/apt/keyrings/consul-rs.gpg >/etc/apt/sources.list.d/consul-rs.list
+install -D -m 0644 /test/other-key.gpg /etc/apt/keyrings/consul-rs.gpg
+fails_with "is not signed" apt-get update
+prints "0 upgraded" apt-get -y install consul-rs
+
+step "deb: upgrade from the repository without a restart"
+install -m 0644 /test/repository/consul-rs.gpg /etc/apt/keyrings/consul-rs.gpg
+prints InRelease apt-get update
 before=$(agent_pid)
-prints "systemctl restart consul.service" apt-get -y install /test/new.deb
+prints "systemctl restart consul.service" apt-get -y install consul-rs
 test "$(agent_pid)" = "$before"
 prints :/nonexistent: getent passwd consul
 prints :/nonexistent: getent passwd consul-snapshot
 prints override_rc cat /etc/needrestart/conf.d/consul-rs.conf
-rm -r /run/systemd/system/consul.service.d
-systemctl daemon-reload
-systemctl restart consul.service
-# The older release would die of the signal for a restart.
-prints "Caught signal: terminated" journalctl --unit consul.service
 systemctl restart consul.service
 prints "stopping for a restart" journalctl --unit consul.service
 eventually consul kv get greeting

@@ -1,13 +1,15 @@
 #!/bin/bash
 # Installs each package of `cargo xtask package` into a fresh Debian root with a running systemd, and runs the image.
 # The roots and containers have no network but loopback.
-# Usage: run.sh PACKAGE_DIRECTORY OLDER_DEBIAN_PACKAGE
+# If the directory is that of `cargo xtask release`, apt upgrades from its repository. Otherwise a throwaway key signs a copy.
+# Usage: run.sh PACKAGE_DIRECTORY PREVIOUS_DEBIAN_PACKAGE
 here=$(dirname "$(realpath "$0")")
 source "$here/prelude.sh"
 
-[ $# = 2 ] || fail "usage: $0 PACKAGE_DIRECTORY OLDER_DEBIAN_PACKAGE"
+[ $# = 2 ] || fail "usage: $0 PACKAGE_DIRECTORY PREVIOUS_DEBIAN_PACKAGE"
 [ "$(id -u)" = 0 ] || fail "containers with systemd need root"
-for tool in mmdebstrap:mmdebstrap systemd-nspawn:systemd-container podman:podman runc:runc; do
+for tool in mmdebstrap:mmdebstrap systemd-nspawn:systemd-container podman:podman runc:runc \
+  apt-ftparchive:apt-utils gpg:gnupg; do
   command -v "${tool%:*}" >/dev/null || fail "${tool%:*} not found; run: apt install ${tool#*:}"
 done
 
@@ -15,11 +17,11 @@ work=$(mktemp -d)
 nspawn=
 trap 'shut_down; rm -rf --one-file-system "$work"' EXIT
 
-# Copies the only package whose name ends in $2 from the directory $1.
+# Copies the only package for the platform $2 with the extension $3 from the directory $1.
 collect() {
-  local found=("$1"/consul-rs*"$2")
-  [[ ${#found[@]} = 1 && -f ${found[0]} ]] || fail "$1 must contain exactly one file consul-rs*$2"
-  cp "${found[0]}" "$work/test/new$2"
+  local found=("$1"/consul-rs*"$2$3")
+  [[ ${#found[@]} = 1 && -f ${found[0]} ]] || fail "$1 must contain exactly one file consul-rs*$2$3"
+  cp "${found[0]}" "$work/test/new$3"
 }
 
 # Runs a command in the booted root.
@@ -51,9 +53,18 @@ run_in_fresh_root() {
 mkdir "$work/test"
 cp "$here"/*.sh "$work/test"
 cp "$2" "$work/test/old.deb"
-for suffix in .deb .rpm .tar.gz .oci.tar; do
-  collect "$1" "$suffix"
-done
+architecture=$(dpkg --print-architecture)
+collect "$1" "$architecture" .deb
+collect "$1" "$(uname -m)" .rpm
+collect "$1" "linux-$architecture" .tar.gz
+collect "$1" "$architecture" .oci.tar
+
+cp -R "$1/." "$work/test/repository"
+if [ ! -e "$1/InRelease" ]; then
+  make_key "$work/key"
+  env --chdir="$work/test/repository" bash "$here/../../packaging/release/sign.sh" "$work/key" >/dev/null
+fi
+make_key "$work/test/other-key"
 
 step "making a Debian root"
 mmdebstrap --quiet --variant=apt --include=systemd-sysv,dbus,procps,man-db,rpm,apt-utils,zsh,fish \
