@@ -1,4 +1,4 @@
-/** `consul ui` in front of an agent that has access control and no console of its own. */
+/** `consul ui` in front of an agent that has access control, HTTPS and no console of its own. */
 
 import assert from "node:assert/strict";
 import { once } from "node:events";
@@ -12,7 +12,17 @@ import { launchBrowser } from "./support/browser.js";
 import { seedShop } from "./support/seed.js";
 import { User } from "./support/user.js";
 
-const agent = await Agent.start({ ...ACL_SETTINGS, ui: false, ui_dir: undefined });
+const agent = new Agent();
+await agent.shell("consul tls ca create && consul tls cert create -server && consul tls cert create -cli");
+await agent.start({
+  ...ACL_SETTINGS,
+  ui: false,
+  ui_dir: undefined,
+  ca_file: "consul-agent-ca.pem",
+  cert_file: "dc1-server-consul-0.pem",
+  key_file: "dc1-server-consul-0-key.pem",
+  verify_incoming_https: true,
+});
 await seedShop(agent);
 
 test("the link admits one browser, which works with the command's token", async (t) => {
@@ -71,10 +81,10 @@ test("the link admits one browser, which works with the command's token", async 
   assert.deepEqual(await once(command, "exit"), [0, null]);
 });
 
-test("a command whose token reads only operator data shows the servers", async (t) => {
-  const { SecretID } = await agent.createToken("operators", 'operator = "read"');
+/** Runs the command with more variables, and opens its link. @param {import("node:test").TestContext} t @param {Record<string, string>} variables */
+async function openConsole(t, variables) {
   const browser = await launchBrowser();
-  const command = agent.spawnWith({ BROWSER: "true", HOME: agent.folder, CONSUL_HTTP_TOKEN: SecretID }, "ui");
+  const command = agent.spawnWith({ BROWSER: "true", HOME: agent.folder, ...variables }, "ui");
   t.after(() => {
     command.kill();
     return browser.close();
@@ -84,7 +94,35 @@ test("a command whose token reads only operator data shows the servers", async (
   user.page.setDefaultTimeout(DEADLINE_MS);
   await user.page.goto(link, { waitUntil: "commit" });
   await user.page.waitForURL(/\/ui\/dc1\/overview/);
+  return user;
+}
+
+test("a command whose token reads only operator data shows the servers", async (t) => {
+  const { SecretID } = await agent.createToken("operators", 'operator = "read"');
+  const user = await openConsole(t, { CONSUL_HTTP_TOKEN: SecretID });
   await user.sees("operators", "1 of 1 server");
   await user.click("Services");
   await user.sees("You need another token");
+});
+
+test("over TLS, the command presents its certificate, and checks the agent's", async (t) => {
+  const variables = {
+    CONSUL_HTTP_ADDR: `https://${agent.host}:${agent.ports.https}`,
+    CONSUL_CACERT: "consul-agent-ca.pem",
+    CONSUL_CLIENT_CERT: "dc1-cli-consul-0.pem",
+    CONSUL_CLIENT_KEY: "dc1-cli-consul-0-key.pem",
+    CONSUL_TLS_SERVER_NAME: "server.dc1.consul",
+  };
+  const misnamed = agent.spawnWith({ ...variables, CONSUL_TLS_SERVER_NAME: "server.dc2.consul" }, "ui", "-no-browser");
+  assert.deepEqual(await once(misnamed, "close"), [1, null]);
+  assert.match(agent.log, /certificate.*server\.dc2\.consul/);
+
+  const user = await openConsole(t, variables);
+  await user.click("Key/Value", "greeting");
+  await user.edit("over TLS");
+  await user.click("Review changes", "Save");
+  await user.sees("Saved greeting");
+  assert.equal(await agent.value("greeting"), "over TLS");
+  await agent.setKeys({ greeting: "and live" });
+  await user.sees("and live");
 });

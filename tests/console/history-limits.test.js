@@ -1,6 +1,8 @@
 /** What the console says where history has no answer. */
 
 import assert from "node:assert/strict";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
 import { test } from "node:test";
 import { Agent, until } from "./support/agent.js";
 import { visit } from "./support/user.js";
@@ -98,10 +100,12 @@ test("excluded keys are not mistaken for unchanged ones", async (t) => {
   }
 });
 
-test("each datacenter has its own history, and a disabled one names its command", async (t) => {
+test("each datacenter has its own history and backup, and a disabled history names its command", async (t) => {
   const remote = await Agent.start({
     datacenter: "dc2",
+    node_name: "far",
     history: { bootstrap: false },
+    backup: { allow: [tmpdir()] },
     start_join_wan: [`${agent.host}:${agent.ports.serf_wan}`],
   });
   await until(() => agent.put("kv/app/a?dc=dc2", "remote"));
@@ -116,4 +120,15 @@ test("each datacenter has its own history, and a disabled one names its command"
   await user.click(user.record("changed key app/a"), "Undo…", "Undo");
   await user.sees("Undid index");
   assert.deepEqual([await agent.value("app/a"), await remote.value("app/a")], ["1", "remote"]);
+
+  const store = join(remote.folder, "store");
+  await remote.put("operator/backup", { Add: [store] });
+  await until(async () => (await remote.get("operator/backup")).State === "ok");
+  await user.click("Backup", user.page.getByRole("button", { name: "Last snapshot" }));
+  await user.sees("A disaster now would be survived", store, "restore -datacenter=dc2");
+  await user.click("Overview");
+  await user.sees("ask an agent in dc2");
+  await until(async () => /^Leader far 1 of 1 server.* Backup Up to date/.test(await user.text(".summaries")));
+  await user.go("dc1/backup");
+  await user.sees("The servers know of no backup");
 });

@@ -1,4 +1,4 @@
-/** Open pages through a restart of their agent, and through a store that hangs. The tests mostly wait, so they overlap. */
+/** Open pages through a restart of their agent, and through a bucket that refuses or hangs. The tests mostly wait, so they overlap. */
 
 import assert from "node:assert/strict";
 import { generateKeyPairSync } from "node:crypto";
@@ -78,26 +78,31 @@ describe("recovery", { concurrency: true }, () => {
     }
   });
 
-  test("a store that hangs fails the backup, delays no page, and is good again when it answers", async (t) => {
-    const bucket = await Bucket.start(t);
-    const agent = await Agent.start({ backup: { allow: [bucket.url] } }, CREDENTIALS);
+  test("a bucket that refuses or hangs fails the backup, delays no page, and is good again when it answers", async (t) => {
+    const [refusing, hanging] = [await Bucket.start(t), await Bucket.start(t)];
+    const urls = [refusing.url, hanging.url];
+    const agent = await Agent.start({ backup: { allow: urls } }, CREDENTIALS);
     await agent.setKeys({ greeting: "hello" });
-    await agent.put("operator/backup", { Add: [bucket.url] });
+    await agent.put("operator/backup", { Add: urls });
     const user = await visit(t, agent, "dc1/backup");
-    await user.page.locator(".store.passing").waitFor();
-    bucket.hangs = true;
+    const bothPass = () => user.page.locator(".store.passing").nth(1).waitFor();
+    await bothPass();
+    [refusing.refuses, hanging.hangs] = [true, true];
     await user.go("dc1/kv?key=greeting");
     await user.edit("goodbye");
     await user.click("Review changes", "Save");
     await user.sees("Saved greeting");
     await user.click("Backup");
     await user.sees("Don't count on the backup", "Restorable when last reported", /^Live$/);
-    assert.equal(await user.page.locator(".store.critical").count(), 1);
+    const failing = (/** @type {Bucket} */ { url }) => user.page.locator(".store.critical", { hasText: url });
+    assert.match(await failing(refusing).innerText(), /Access ?Denied/);
+    refusing.refuses = false;
+    await failing(hanging).waitFor();
     await user.click("Overview");
     await until(async () => /Backup Failing/.test(await user.text(".summaries")));
     assert.equal(await user.text("h1"), "Problems");
-    bucket.hangs = false;
+    hanging.hangs = false;
     await user.click("Backup");
-    await user.page.locator(".store.passing").waitFor();
+    await bothPass();
   });
 });

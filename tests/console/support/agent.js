@@ -58,21 +58,25 @@ export class Agent {
   /** A loopback address of its own keeps other processes off its ports. */
   host = `127.${randomInt(1, 255)}.${randomInt(1, 255)}.${randomInt(1, 255)}`;
   folder = mkdtempSync(join(scratch, "agent-"));
-  ports = { http: 0, serf_lan: 0, serf_wan: 0, server: 0, dns: 0 };
+  ports = { http: 0, https: 0, serf_lan: 0, serf_wan: 0, server: 0, dns: 0 };
   log = "";
   /** The environment of the agent. @type {Record<string, string>} */
   variables = {};
   /** @type {import("node:child_process").ChildProcess | undefined} */
   process;
 
-  /** Starts an agent, by default a single server, and waits until that has registered itself. @param {Record<string, unknown>} settings */
-  static async start(settings = {}, variables = {}) {
-    const agent = Object.assign(new Agent(), { variables });
-    const { host, folder } = agent;
-    const servers = Array.from({ length: 5 }, () => createServer());
-    const [http, serf_lan, serf_wan, server, dns] = await Promise.all(servers.map((it) => listen(it, host)));
+  /** @param {Record<string, unknown>} settings */
+  static start(settings = {}, variables = {}) {
+    return Object.assign(new Agent(), { variables }).start(settings);
+  }
+
+  /** Starts the agent, by default as a single server, and waits until it has registered itself. @param {Record<string, unknown>} settings */
+  async start(settings) {
+    const { host, folder } = this;
+    const servers = Array.from({ length: 6 }, () => createServer());
+    const [http, https, serf_lan, serf_wan, server, dns] = await Promise.all(servers.map((it) => listen(it, host)));
     await Promise.all(servers.map((it) => once(it.close(), "close")));
-    agent.ports = { http, serf_lan, serf_wan, server, dns };
+    this.ports = { http, https: settings.cert_file ? https : -1, serf_lan, serf_wan, server, dns };
     const config = {
       node_name: "s1",
       server: true,
@@ -80,28 +84,29 @@ export class Agent {
       bind_addr: host,
       client_addr: host,
       data_dir: join(folder, "data"),
-      ports: agent.ports,
+      ports: this.ports,
       performance: { raft_multiplier: 1 },
       ...(process.env.CONSUL_UI_DIR ? { ui_dir: process.env.CONSUL_UI_DIR } : { ui: true }),
       ...settings,
     };
     writeFileSync(join(folder, "config.json"), JSON.stringify(config));
-    await agent.run();
-    await until(async () => (await agent.get(`health/node/${config.node_name}`)).length);
-    return agent;
+    await this.run();
+    await until(async () => (await this.get(`health/node/${config.node_name}`)).length);
+    return this;
   }
 
   get url() {
     return `http://${this.host}:${this.ports.http}`;
   }
 
-  /** Starts another server in this datacenter, and waits until it votes. @param {string} name */
-  async addServer(name) {
-    const server = await Agent.start({
-      node_name: name,
-      bootstrap: false,
-      start_join: [`${this.host}:${this.ports.serf_lan}`],
-    });
+  /** Returns the settings of another agent that joins this one. @param {string} name */
+  joinSettings(name) {
+    return { node_name: name, bootstrap: false, start_join: [`${this.host}:${this.ports.serf_lan}`] };
+  }
+
+  /** Starts another server in this datacenter, and waits until it votes. @param {string} name @param {Record<string, unknown>} [settings] */
+  async addServer(name, settings) {
+    const server = await Agent.start({ ...this.joinSettings(name), ...settings });
     const votes = (/** @type {{ Node: string, Voter: boolean }} */ peer) => peer.Node === name && peer.Voter;
     await until(async () => (await this.get("operator/raft/configuration")).Servers.some(votes));
     return server;
@@ -109,8 +114,7 @@ export class Agent {
 
   /** Starts a client agent in this datacenter. @param {string} name @param {Record<string, unknown>} [settings] */
   addClient(name, settings) {
-    const start_join = [`${this.host}:${this.ports.serf_lan}`];
-    return Agent.start({ node_name: name, server: false, bootstrap: false, start_join, ...settings });
+    return Agent.start({ ...this.joinSettings(name), server: false, ...settings });
   }
 
   /** Runs the program against this agent. @param {...string} words */

@@ -1,4 +1,4 @@
-/** A bucket in memory with the few requests of S3 that a backup needs. It can stop answering. */
+/** A bucket in memory with the few requests of S3 that a backup needs. It can refuse them, or stop answering. */
 
 import { createHash } from "node:crypto";
 import { createServer } from "node:http";
@@ -18,6 +18,8 @@ export class Bucket {
   url = "";
   /** While set, requests get no answer, and their connections stay open. */
   hangs = false;
+  /** While set, requests are denied, as after a change of the bucket's policy. */
+  refuses = false;
   /** @type {Map<string, { bytes: Buffer, etag: string, time: Date }>} */
   #objects = new Map();
 
@@ -37,6 +39,7 @@ export class Bucket {
 
   /** @param {import("node:http").IncomingMessage} request @param {Buffer} bytes @returns {[number, (Buffer | string)?, object?]} */
   #answer({ method, url = "", headers }, bytes) {
+    if (this.refuses) return [403, tag("Error", tag("Code", "AccessDenied") + tag("Message", "Access Denied"))];
     const { pathname, searchParams } = new URL(url, "http://bucket");
     if (searchParams.has("list-type")) return [200, this.#list(searchParams)];
     const key = decodeURIComponent(pathname.slice("/bucket/".length));

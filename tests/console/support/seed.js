@@ -89,6 +89,27 @@ export async function lock(agent, key, Name) {
   await agent.put(`kv/${encodeURIComponent(key)}?acquire=${ID}`, "batch-1");
 }
 
+/**
+ * Creates a semaphore as `consul lock -n` does. Returns the sessions, and a function that gives the slots to some.
+ * @param {Agent} agent @param {string} folder @param {string[]} names of the sessions
+ */
+export async function semaphore(agent, folder, names) {
+  const flags = "flags=16210313421097356768";
+  /** @type {string[]} */
+  const sessions = [];
+  for (const Name of names) {
+    const { ID } = await agent.put("session/create", { Name });
+    await agent.put(`kv/${folder}${ID}?acquire=${ID}&${flags}`, "");
+    sessions.push(ID);
+  }
+  const grant = (/** @type {string[]} */ ...holders) =>
+    agent.put(`kv/${folder}.lock?${flags}`, {
+      Limit: holders.length,
+      Holders: Object.fromEntries(holders.map((id) => [id, true])),
+    });
+  return { sessions, grant };
+}
+
 /** @param {number} at */
 export const numberedService = (at) => ({
   Service: `service-${String(at).padStart(5, "0")}`,
