@@ -3,7 +3,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { ACL_SETTINGS, Agent } from "./support/agent.js";
-import { seedShop } from "./support/seed.js";
+import { lock, seedShop } from "./support/seed.js";
 import { visit } from "./support/user.js";
 
 const agent = await Agent.start(ACL_SETTINGS);
@@ -34,6 +34,8 @@ test("a page doesn't take what is hidden for absent, and names the missing right
     ["locks", "Your token lacks read access to some sessions or keys."],
     [`locks/${session.ID}`, "Your token can read no session with this id"],
     [`queries/${query.ID}`, "Your token can read no instance of this query's service"],
+    ["history", "Changes that your token may not read are hidden. It lacks read access to some keys, services, nodes"],
+    ["overview", "backup: Permission denied. Your token lacks read access to operator data"],
     ["servers", 'Your token lacks read access to operator data (operator = "read").'],
     ["servers/log", 'Events Permission denied Your token lacks read access to the agent "s1".'],
     ["servers/events", "Your token can read no recent event"],
@@ -42,7 +44,11 @@ test("a page doesn't take what is hidden for absent, and names the missing right
   ]) {
     await user.go(`dc1/${path}`);
     await user.sees(new RegExp(expected.replace(/[().]/g, "\\$&").replaceAll(" ", " ?")));
-    assert.doesNotMatch(await user.text("main"), /Not found|No sessions|No instances|no healthy|requires/, path);
+    assert.doesNotMatch(
+      await user.text("main"),
+      /Not found|No sessions|No instances|no healthy|requires|Unexpected|rpc error/,
+      path,
+    );
   }
 });
 
@@ -66,4 +72,18 @@ test("a refused action names the missing right, or the deleted token", async (t)
   await agent.request("DELETE", `acl/token/${token.AccessorID}`);
   await user.type("mine\n");
   await user.page.locator("dialog").getByText("The servers don't know this token").waitFor();
+});
+
+test("an open page notices the end of a session, and of its token, long before a blocking query ends", async (t) => {
+  const { SecretID, AccessorID } = await agent.put("acl/token", { Policies: [{ Name: "builtin/global-read-only" }] });
+  await lock(agent, "brief", "short-lived");
+  const user = await visit(t, agent, "dc1/nodes/s1");
+  await user.signIn(SecretID);
+  await user.sees("short-lived");
+  const timeout = 20_000;
+  await agent.put(`session/destroy/${(await agent.get("kv/brief"))[0].Session}`);
+  await user.page.getByText("short-lived").waitFor({ state: "detached", timeout });
+  await agent.request("DELETE", `acl/token/${AccessorID}`);
+  await user.page.getByRole("heading", { name: "Invalid token" }).waitFor({ timeout });
+  assert.equal(await user.text(".live"), "Disconnected");
 });

@@ -7,21 +7,25 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { describe, test } from "node:test";
 import { ACL_SETTINGS, Agent, until } from "./support/agent.js";
-import { register } from "./support/seed.js";
+import { register, semaphore } from "./support/seed.js";
 import { visit } from "./support/user.js";
 
 describe("health", { concurrency: 3 }, () => {
-  test("old answers of DNS are named while no server answers", async (t) => {
+  test("answers from copies are named while no server answers", async (t) => {
     const server = await Agent.start();
     const client = await server.addClient("c1");
     await register(server, { Service: "db" });
     const resolver = new Resolver({ timeout: 10_000 });
     resolver.setServers([`${client.host}:${client.ports.dns}`]);
     await until(() => resolver.resolve4("db.service.consul"));
+    const read = () => client.request("GET", "health/service/db?stale", undefined, "");
+    await read();
     await server.kill();
-    await until(() => resolver.resolve4("db.service.consul"));
+    await Promise.all([until(() => resolver.resolve4("db.service.consul")), read()]);
     const user = await visit(t, client);
-    await user.sees("this agent's DNS answers are stale");
+    await user.sees("this agent's DNS answers are stale", "this agent's HTTP answers are stale");
+    await user.sees("No server answers", "Applications get only this agent's copies");
+    assert.doesNotMatch(await user.text("main"), /rpc error|Unexpected response/);
   });
 
   test("a stopped server isn't alive to a token that reads only the operator's data", async (t) => {
@@ -103,16 +107,7 @@ describe("health", { concurrency: 3 }, () => {
 
   test("a semaphore's waiter is no holder", async (t) => {
     const agent = await Agent.start();
-    /** @type {string[]} */
-    const sessions = [];
-    const flags = "flags=16210313421097356768";
-    for (const Name of ["first", "second"]) {
-      const { ID } = await agent.put("session/create", { Name });
-      await agent.put(`kv/jobs/${ID}?acquire=${ID}&${flags}`, "");
-      sessions.push(ID);
-    }
-    /** @param {string} holder */
-    const grant = (holder) => agent.put(`kv/jobs/.lock?${flags}`, { Limit: 1, Holders: { [holder]: true } });
+    const { sessions, grant } = await semaphore(agent, "jobs/", ["first", "second"]);
     await grant(sessions[0]);
     const user = await visit(t, agent, "dc1/locks");
     for (const path of ["nodes/s1", "kv?key=jobs/", "locks"]) {

@@ -34,6 +34,7 @@ test("a new user finds who deleted a folder, and brings it back", async (t) => {
   await user.click(user.record("deleted 3 keys"));
   await user.sees("- db1", "kv.delete-tree", /from 127\..* on s1/);
   await user.click("Undo…");
+  assert.doesNotMatch(await user.text("main"), /are hidden/);
   await user.sees("Dry run: 3 created, 0 changed, 0 deleted", "+ shop/db/host");
   assert.equal(await agent.value("shop/theme"), undefined);
   await user.click("Undo");

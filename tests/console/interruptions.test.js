@@ -76,6 +76,37 @@ test("a refused restore keeps the earlier backup, and an abandoned one says so",
   await user.sees("Restored first.snap");
 });
 
+test("a restore that was undone elsewhere offers no second undo", async (t) => {
+  const { user, bytes, confirm } = await preview(t, "undone");
+  const offersNoUndo = async () => assert.equal(await user.control("Undo restore…").count(), 0);
+  await confirm();
+  await user.sees("Restored first.snap");
+  await user.click("History", user.record("restored a snapshot"), "Undo restore…", "Undo restore");
+  await user.sees("Restore undone");
+  await user.click("Backup");
+  await user.sees("The restore of first.snap was undone.");
+  await offersNoUndo();
+
+  await user.upload("Restore from file…", "part.snap", bytes);
+  await user.click(user.page.getByLabel("Keys with prefix"));
+  await confirm();
+  await user.sees("Restored part.snap");
+  await user.click("History", user.record("by a partial restore"), "Undo…", "Undo");
+  await user.sees("Undid index");
+  await user.click("Backup");
+  await user.sees("The restore of part.snap (all keys) was undone.");
+  await offersNoUndo();
+
+  await user.upload("Restore from file…", "last.snap", bytes);
+  await confirm();
+  await user.sees("Restored last.snap");
+  await agent.put(`history/undo/${(await agent.get("history/status")).TimelineIndex}`);
+  await user.click("Nodes", "Backup");
+  await user.sees("The restore of last.snap was undone or replaced since.", "Restores that can be undone");
+  await offersNoUndo();
+  assert.equal(await user.page.getByRole("button", { name: "Undo…" }).count(), 1);
+});
+
 test("a discarded edit returns after a look at another key, and takes no input while it is saved", async (t) => {
   await agent.setKeys({ one: "1", two: "2" });
   const user = await visit(t, agent, "dc1/kv?key=one");

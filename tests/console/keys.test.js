@@ -4,7 +4,7 @@ import assert from "node:assert/strict";
 import { once } from "node:events";
 import { test } from "node:test";
 import { Agent, until } from "./support/agent.js";
-import { ALL_BYTES, CONFIG, lock } from "./support/seed.js";
+import { ALL_BYTES, CONFIG, lock, semaphore } from "./support/seed.js";
 import { visit } from "./support/user.js";
 
 const agent = await Agent.start();
@@ -144,4 +144,75 @@ test("a locked key asks before a write, and leads to its session", async (t) => 
   await user.click("Invalidate session");
   await user.sees("No sessions");
   assert.equal((await agent.get("kv/leader"))[0].Session, undefined);
+});
+
+test("a semaphore's key asks like a lock, and its folder tells holders from waiters", async (t) => {
+  const { sessions, grant } = await semaphore(agent, "jobs/", ["first", "second", "third"]);
+  await grant(sessions[0], sessions[1]);
+  const user = await visit(t, agent, "dc1/kv?key=jobs/.lock");
+  await user.click("Delete");
+  await user.sees("Delete locked key?", "the 2 holders of a semaphore");
+  await user.click("Cancel", "jobs", "Delete folder…");
+  await user.sees("2 holders of a semaphore and 1 waiter", "holds a slot: second on s1", "waiting: third on s1");
+  await grant(sessions[0], sessions[2]);
+  await user.type("4\n");
+  await user.sees("Nothing was deleted", "holds a slot: third on s1");
+  assert.ok(await agent.value("jobs/.lock"));
+});
+
+test("changes that are far apart in a long value are shown alone, and merge", async (t) => {
+  const base = Array.from({ length: 2402 }, (_, at) => `line ${at + 1}`);
+  await agent.setKeys({ long: base.join("\n") });
+  const user = await visit(t, agent, "dc1/kv?key=long");
+  await user.click("Edit");
+  // Typing, and so `fill`, takes the browser seconds for this many lines.
+  await user.press("ControlOrMeta+a");
+  await user.paste(base.with(1200, "mine").join("\n"));
+  const theirs = base.with(1, "top").with(2400, "bottom");
+  await agent.setKeys({ long: theirs.join("\n") });
+  await user.click("Review changes");
+  await user.sees("Their changes");
+  const removed = await user.page.locator(".diff .removed").allInnerTexts();
+  assert.deepEqual(
+    removed.map((line) => line.trim()),
+    ["- line 2", "- line 2401", "- line 1201"],
+  );
+  await user.click("Review merged value", "Save");
+  await user.sees("Saved long");
+  assert.equal(await agent.value("long"), theirs.with(1200, "mine").join("\n"));
+});
+
+test("a write whose answer is lost counts as stored once it is read back", async (t) => {
+  await agent.setKeys({ lost: "old" });
+  const user = await visit(t, agent, "dc1/kv?key=lost");
+  let isOffline = false;
+  let goesOffline = false;
+  await user.page.route(/v1\/txn/, async (route) => {
+    const body = route.request().postData() ?? "";
+    if (isOffline) return route.abort();
+    if (!body.includes('"cas"')) return route.continue();
+    isOffline = goesOffline;
+    await agent.put("txn", body);
+    await route.abort();
+  });
+  await user.edit("at once");
+  await user.click("Review changes", "Save");
+  await user.sees("Saved lost");
+
+  goesOffline = true;
+  await user.edit("later");
+  await user.click("Review changes", "Save");
+  await user.sees("Check whether the change was applied");
+  isOffline = false;
+  await user.sees("Your change to lost is stored");
+  assert.equal(await user.text(".panel pre"), "later");
+  assert.doesNotMatch(await user.text("main"), /not saved|unsaved/);
+
+  await user.click("New key");
+  await user.type("fresh\n");
+  await user.sees("Check whether the change was applied");
+  isOffline = false;
+  await user.page.unrouteAll();
+  await user.click("Create key");
+  await user.sees("Created fresh");
 });

@@ -4,7 +4,15 @@ import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
 import { test } from "node:test";
 import { diff, merge } from "../../crates/node/ui/web/lib/diff.js";
-import { duration, fileName, plural, shellQuote, size } from "../../crates/node/ui/web/lib/format.js";
+import {
+  apiDuration,
+  duration,
+  fileName,
+  plural,
+  shellQuote,
+  size,
+  visibleName,
+} from "../../crates/node/ui/web/lib/format.js";
 import { authorName, imageText, parsePoint, summarize } from "../../crates/node/ui/web/lib/history.js";
 import { describeQuorum, findEvents } from "../../crates/node/ui/web/lib/problems.js";
 import { applyEdit, decodeText, encodeText, jsonError } from "../../crates/node/ui/web/lib/value.js";
@@ -24,6 +32,16 @@ test("a difference reproduces both texts, and a one-sided merge its side", () =>
     assert.deepEqual(sides, [a, b]);
     assert.deepEqual([merge(a, a, b), merge(a, b, a), merge(a, b, b)], [b, b, b]);
   }
+});
+
+test("a difference is as short as possible, however long the texts are", () => {
+  const changed = (/** @type {string} */ a, /** @type {string} */ b) =>
+    diff(a, b).filter((line) => line.kind !== "same").length;
+  // The example of Myers' paper.
+  assert.equal(changed(asLines("abcabba"), asLines("cbabac")), 5);
+  const lines = Array.from({ length: 30_000 }, (_, at) => `line ${at}`);
+  assert.equal(changed(lines.join("\n"), lines.map((line, at) => (at % 10 ? line : `new ${at}`)).join("\n")), 6000);
+  assert.equal(changed(lines.join("\n"), [...lines.slice(1), lines[0]].join("\n")), 2);
 });
 
 test("changes merge unless they overlap", () => {
@@ -90,6 +108,24 @@ test("file names and quantities", () => {
   );
 });
 
+test("names that differ look different", () => {
+  assert.deepEqual(["a b", "a  b", " a ", "a\tb", "a\u00a0b", "a\u200bb", "a␣", "👩‍🔧"].map(visibleName), [
+    "a b",
+    "a␣␣b",
+    "␣a␣",
+    "a\\u{9}b",
+    "a\\u{a0}b",
+    "a\\u{200b}b",
+    "a\\u{2423}",
+    "👩‍🔧",
+  ]);
+});
+
+test("a typed duration may have days", () => {
+  assert.deepEqual(["", "90m", "7d", " 1.5D ", "1d 12h"].map(apiDuration), ["", "90m", "168h", "36h", "24h12h"]);
+  for (const text of ["7", "soon", "-1h", "d"]) assert.throws(() => apiDuration(text), /with a unit/);
+});
+
 test("failure tolerance counts voters that are alive", () => {
   for (const [states, expected] of [
     ["alive alive alive alive alive", "5 of 5 servers, can lose 2"],
@@ -98,7 +134,7 @@ test("failure tolerance counts voters that are alive", () => {
     ["alive alive unknown", "3 servers, state of 1 unknown"],
   ]) {
     const voters = states.split(" ").map((state) => ({ Voter: true, state }));
-    assert.equal(describeQuorum(/** @type {any} */ ([...voters, { Voter: false, state: "alive" }])), expected);
+    assert.equal(describeQuorum(/** @type {any} */ ([...voters, { Voter: false, state: "failed" }])), expected);
   }
 });
 
@@ -183,9 +219,10 @@ test("a point is an index or a fixed time", () => {
     ["Jan 05, 09:14:03", new Date(2027, 0, 5, 9, 14, 3).toISOString()],
     ["Dec 31 2026, 23:59", new Date(2026, 11, 31, 23, 59).toISOString()],
     ["2 hours ago", "2027-01-12T07:00:00.000Z"],
+    ["7d", "2027-01-05T09:00:00.000Z"],
     ["index 7", "7"],
     ...["24:00", "Feb 30, 09:14", "Foo 05, 09:14"].map((invalid) => [invalid, ""]),
-    ...["", "10m", "-10", "May 5", "2027-13-40 09:14", "-99999999999d"].map((invalid) => [invalid, ""]),
+    ...["", "10x", "-10", "May 5", "2027-13-40 09:14", "-99999999999d"].map((invalid) => [invalid, ""]),
   ])
     assert.equal(parsePoint(text, now), expected, text);
 });

@@ -126,3 +126,111 @@ test("Back returns to the same place, also in a list that was extended", async (
   await user.page.setViewportSize(PHONE);
   await leaveAndReturn("kv?key=flat/", "tbody a", "Show more");
 });
+
+test("a long folder", async (t) => {
+  const names = Array.from({ length: 500 }, (_, at) => `${1000 + at}`.padEnd(at % 4 ? 105 : 4, "x"));
+  const value = Array.from({ length: 40 }, (_, at) => `line ${at}`).join("\n");
+  await inParallel(10, (batch) =>
+    agent.setKeys(Object.fromEntries(names.slice(batch * 50, batch * 50 + 50).map((name) => [`long/${name}`, value]))),
+  );
+  const user = await visit(t, agent, "dc1/kv?key=long/");
+  const { page } = user;
+  const laptop = { width: 1366, height: 650 };
+  /** Scrolls, and waits until the rows are drawn. @param {number} pixels */
+  const scroll = (pixels) =>
+    page.evaluate(async (top) => {
+      scrollBy(0, top);
+      for (let frame = 0; frame < 2; frame++) await new Promise(requestAnimationFrame);
+    }, pixels);
+
+  await t.test("opens a key at a double click, and at two taps", async () => {
+    for (const [viewport, clickCount] of /** @type {const} */ ([
+      [laptop, 2],
+      [PHONE, 1],
+    ])) {
+      await page.setViewportSize(viewport);
+      // Finds where Delete appears for a key that is opened from the scrolled list.
+      const openAt = async (/** @type {{ x: number, y: number }} */ { x, y }) => {
+        await user.open("dc1/kv?key=long/");
+        await user.sees("500 entries", "1000");
+        // The second click comes at once, however slow this machine is.
+        await page.evaluate(() => void Object.defineProperty(Event.prototype, "timeStamp", { value: 0 }));
+        await scroll(2000);
+        await page.mouse.click(x, y);
+        await user.control("Delete").waitFor();
+      };
+      await openAt({ x: viewport.width / 2, y: 300 });
+      const box = await user.control("Delete").boundingBox();
+      assert.ok(box);
+      await openAt({ x: box.x + box.width / 2, y: box.y + box.height - 2 });
+      assert.ok(await user.control("Delete").evaluate((button) => button.matches(":hover")));
+      await page.mouse.down({ clickCount });
+      await page.mouse.up({ clickCount });
+      await user.press("e");
+      await user.click("Cancel");
+      assert.equal((await agent.get("kv/long/?keys")).length, 500);
+    }
+    // The second click would hit the backdrop, which closes the dialog.
+    await page.setViewportSize(laptop);
+    await page.locator(".jump").dblclick();
+    assert.equal(await page.locator(".palette[open]").count(), 1);
+    await user.press("Escape");
+  });
+
+  await t.test("leaves the editor's buttons in the window", async () => {
+    await page.setViewportSize(laptop);
+    await user.go("dc1/kv?key=long/1000");
+    await user.edit(value.replaceAll("line", "mine"));
+    /** @param {string} label */
+    const assertInReach = async (label) => {
+      for (const pixels of [-1e6, 3000]) {
+        await scroll(pixels);
+        const box = await user.control(label).boundingBox();
+        assert.ok(box && box.y > 48 && box.y + box.height <= laptop.height, `${label} is at ${box?.y}`);
+      }
+    };
+    await assertInReach("Review changes");
+    await user.click("Review changes");
+    await assertInReach("Save");
+    await agent.setKeys({ "long/1000": value.replaceAll("line", "theirs") });
+    await assertInReach("Discard my changes");
+    await user.click("Discard my changes");
+  });
+
+  await t.test("shows every row of long names, page by page in both directions", async () => {
+    const visibleRows = () =>
+      page
+        .locator("tr[aria-rowindex]")
+        .evaluateAll((rows) =>
+          rows
+            .filter((row) => row.getBoundingClientRect().bottom > 48 && row.getBoundingClientRect().top < innerHeight)
+            .map((row) => Number(row.ariaRowIndex)),
+        );
+    for (const [start, direction] of [
+      [-1e6, 1],
+      [1e6, -1],
+    ]) {
+      await user.open("dc1/kv?key=long/1000");
+      await user.sees("500 entries");
+      await scroll(start);
+      const seen = new Set();
+      for (let pages = 0; pages < 12; pages++) {
+        for (const row of await visibleRows()) seen.add(row);
+        await scroll(direction * (laptop.height - 100));
+      }
+      assert.ok(seen.size > 80, `${seen.size} rows`);
+      assert.equal(Math.max(...seen) - Math.min(...seen) + 1, seen.size, `${[...seen]}`);
+    }
+  });
+
+  await t.test("lists its folders first, also in the past, and names with spaces apart", async () => {
+    const added = ["z1/a", "z2/a/b", "0 b", "0  b", "0 b "];
+    await agent.setKeys(Object.fromEntries(added.map((name) => [`long/${name}`, "1"])));
+    for (const at of ["", await agent.lastChange("long/z1/a")]) {
+      await user.open(`dc1/kv?key=long/&at=${at}`);
+      await user.sees("Showing 500 of 505");
+      const rows = await page.locator("tbody a").allInnerTexts();
+      assert.deepEqual(rows.slice(0, 6), ["z1/", "z2/", "0␣␣b", "0 b", "0 b␣", "1000"]);
+    }
+  });
+});

@@ -97,7 +97,7 @@ describe("outages", { concurrency: true }, () => {
     const Check = { CheckID: "ping", Name: "Ping", Status: "critical", Output: "no reply" };
     await agent.put("catalog/register", { Node: "vendor", Address: "10.0.0.1", Check });
     const user = await visit(t, agent);
-    await user.sees("2 down, 1 critical", "1 failed");
+    await user.sees("2 down, 1 degraded", "1 failed");
     assert.deepEqual(await user.page.locator("article h2").allInnerTexts(), ["Node vendor", "payments", "api"]);
     assert.match(await user.text("article"), /^down .*2 services affected.* sms down api 1 of 3 healthy$/);
     await user.click("Services");
@@ -105,7 +105,7 @@ describe("outages", { concurrency: true }, () => {
     const rows = await user.page.locator("tbody tr").allInnerTexts();
     assert.deepEqual(
       rows.map((row) => row.trim().split(/\s+/, 2).join(" ")),
-      ["down payments", "down sms", "critical api", "passing consul"],
+      ["down payments", "down sms", "degraded api", "passing consul"],
     );
   });
 

@@ -3,7 +3,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { Agent } from "./support/agent.js";
-import { seedKeys, seedServices } from "./support/seed.js";
+import { inParallel, seedKeys, seedServices } from "./support/seed.js";
 import { visit } from "./support/user.js";
 
 const agent = await Agent.start();
@@ -50,4 +50,34 @@ test("a service lists all failing checks, and more than 500 passing ones on requ
   assert.equal(await user.page.getByText("check-1500").count(), 0);
   await user.click("List all");
   await user.sees("check-1500");
+});
+
+test("a node with 5,000 instances scrolls smoothly, and has a search", async (t) => {
+  const Node = "crowded";
+  await agent.put("catalog/register", { Node, Address: "10.0.0.8" });
+  await inParallel(100, (batch) => {
+    const ids = Array.from({ length: 50 }, (_, at) => `job-${10_000 + batch * 50 + at}`);
+    const services = ids.map((ID) => ({ Service: { Verb: "set", Node, Service: { ID, Service: ID } } }));
+    const checks = ids.map((ID) => ({
+      Check: { Verb: "set", Check: { Node, CheckID: ID, ServiceID: ID, Status: "passing" } },
+    }));
+    return agent.put("txn", [...services, ...checks]);
+  });
+  const user = await visit(t, agent, `dc1/nodes/${Node}`);
+  await user.sees("5,000 services");
+  const fastestFrame = await user.page.evaluate(async () => {
+    const times = [];
+    while (times.length < 20) {
+      const start = performance.now();
+      scrollBy(0, 100);
+      await new Promise(requestAnimationFrame);
+      times.push(performance.now() - start);
+    }
+    return Math.min(...times.slice(2));
+  });
+  // A busy machine delays some frames, but work that grows with the square of the instances delays all.
+  assert.ok(fastestFrame < 100, `${fastestFrame} ms`);
+  await user.press("/");
+  await user.type("14711");
+  assert.deepEqual(await user.page.locator("tbody a").allInnerTexts(), ["job-14711"]);
 });

@@ -94,9 +94,12 @@ test("a redacted file and a deleted token need consent", async (t) => {
 
 test("damaged, encrypted and oversized files are refused", async (t) => {
   const user = await visit(t, agent, "dc1/backup");
-  await user.upload(CHOOSE, "notes.txt", Buffer.from("no snapshot"));
-  await user.page.getByRole("alert").waitFor();
-  assert.equal(await user.control("Back up and restore").count(), 0);
+  for (const bytes of [Buffer.from("no snapshot"), (await agent.snapshot()).subarray(0, 200)]) {
+    await user.upload(CHOOSE, "broken.snap", bytes);
+    await user.sees(/^The file is cut off or damaged, or it is no snapshot/);
+    assert.equal(await user.control("Back up and restore").count(), 0);
+    await user.click("Cancel");
+  }
   await user.upload(CHOOSE, "a $b.age", Buffer.from("age-encryption.org/v1\n"));
   await user.sees("-identity=recovery.key './a $b.age'");
   const sparse = join(agent.folder, "large.snap");

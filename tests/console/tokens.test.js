@@ -116,11 +116,14 @@ test("a token gets a policy through a role, and loses it with the policy", async
   await user.sees("Roles / pipeline", "cart:dc1,dc2");
 
   await user.click("Tokens", "New token", user.page.getByLabel("pipeline"));
-  await user.fill("Expires after", "210m");
+  await user.fill("Expires after", "a week");
+  await user.click("Save token");
+  await user.sees("as in 90m, 12h or 7d");
+  await user.fill("Expires after", "7d 3h");
   await user.click("Save token", "Edit");
   await user.fill("Node identities", "db-1");
   await user.click("Save token");
-  await user.sees("db-1:dc1", "in 3 hours");
+  await user.sees("db-1:dc1", "in 7 days");
   await user.click("Copy secret");
   const headers = { Authorization: `Bearer ${await user.clipboard()}` };
   const write = async () => (await fetch(`${agent.url}/v1/kv/a`, { method: "PUT", headers })).status;

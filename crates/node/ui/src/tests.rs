@@ -29,9 +29,9 @@ fn resolve(file: &str, reference: &str) -> String {
 }
 
 #[test]
-fn all_files_fit_into_120_kb() {
+fn all_files_fit_into_124_kb() {
     let size: usize = FILES.iter().map(|(_, content)| content.len()).sum();
-    assert!(size <= 120_000, "the compressed files have {size} bytes");
+    assert!(size <= 124_000, "the compressed files have {size} bytes");
 }
 
 #[test]

@@ -2,6 +2,7 @@
 
 import { button, emptyState, heading } from "./components/controls.js";
 import { clearUndo, toastError, toasts } from "./components/toast.js";
+import { ignoreRepeatedClick } from "./frame/clicks.js";
 import { handleShortcut } from "./frame/keyboard.js";
 import { navigation, pageBody, topBar } from "./frame/layout.js";
 import { applyTheme, openPalette } from "./frame/palette.js";
@@ -106,6 +107,7 @@ function start() {
   loadAgent();
 }
 
+addEventListener("click", ignoreRepeatedClick, { capture: true });
 addEventListener("click", (event) => {
   const link = /** @type {Element} */ (event.target).closest("a");
   if (!link?.href.startsWith(root.href) || event.ctrlKey || event.metaKey || event.shiftKey || event.altKey) return;

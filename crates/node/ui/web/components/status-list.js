@@ -15,10 +15,11 @@ export const STATUS_COLUMN = { title: "Status", width: "136px", slot: "icon", ce
 
 /**
  * @template {StatusRow} T
- * @param {import("../lib/page.js").Page} page @param {{ things: string, placeholder: string }} labels
+ * @param {import("../lib/page.js").Page} page
+ * @param {{ things: string, placeholder: string, statuses?: Record<string, string> }} labels
  * @param {(rows: (T & { isGone?: boolean })[]) => import("../lib/dom.js").Child} draw
  */
-export function statusList(page, { things, placeholder }, draw) {
+export function statusList(page, { things, placeholder, statuses }, draw) {
   /** @type {StableList<T>} */
   const list = new StableList();
   return (/** @type {T[]} */ all) => {
@@ -34,7 +35,7 @@ export function statusList(page, { things, placeholder }, draw) {
         h(
           "button",
           { key: status, class: count ? null : "zero", "aria-pressed": String(chosen === status), onclick },
-          badge(status),
+          badge(status, statuses?.[status]),
           number(count),
         )
       );

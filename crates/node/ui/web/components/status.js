@@ -57,9 +57,9 @@ export function badge(status, label = status) {
   );
 }
 
-/** The badge of a row; a filled one if a service has no healthy instance. @param {{ status: Status, isOutage?: boolean }} row */
-export const rowBadge = ({ status, isOutage }) =>
-  isOutage ? h("span", "outage", badge(status, "down")) : badge(status);
+/** The badge of a row; a filled one if a service has no healthy instance. @param {{ status: Status, isOutage?: boolean, label?: string }} row */
+export const rowBadge = ({ status, isOutage, label }) =>
+  isOutage ? h("span", "outage", badge(status, "down")) : badge(status, label);
 
 /**
  * A card in the colour of a status, whose header begins with its badge.

@@ -19,7 +19,8 @@ const isRefusal = (error) => hasStatus(error, 401) || hasStatus(error, 403);
 /** @param {Page} page */
 export function topBar(page) {
   const live = page.hasLeader ? "Live" : "No leader";
-  const connection = page.failure && !isRefusal(page.failure.error) ? "Disconnected" : live;
+  const isTokenGone = isUnknownToken(page.failure?.error);
+  const connection = isTokenGone || (page.failure && !isRefusal(page.failure.error)) ? "Disconnected" : live;
   const state = isPaused ? "Paused" : connection;
   return [
     button("Skip to content", () => find("#page")?.focus(), { class: "skip" }),
@@ -57,7 +58,11 @@ export function topBar(page) {
       },
       state,
     ),
-    h("button", { onclick: openSignIn }, h("span", null, identity.tokenName || "Sign in")),
+    h(
+      "button",
+      { onclick: openSignIn },
+      h("span", null, isTokenGone ? "Invalid token" : identity.tokenName || "Sign in"),
+    ),
   ];
 }
 
@@ -100,7 +105,7 @@ export function pageBody(page, view) {
           null,
           h("b", null, describe(page, failure.error)[0]),
           ` Showing data from ${clock(failure.failedAt)}. `,
-          !hasStatus(failure.error, UNREACHABLE) && messageOf(failure.error),
+          !hasStatus(failure.error, UNREACHABLE) && describe(page, failure.error)[1],
         ),
         retryButton(page),
       ),
@@ -121,7 +126,6 @@ const subjectOf = ({ section, name }) =>
     kv: "keys",
     locks: "sessions or keys",
     queries: name ? "prepared queries, services or nodes" : "prepared queries",
-    history: "of the changed objects",
   })[section] ?? (section === "servers" && name === "events" ? "events" : "services or nodes");
 
 /** @param {Page} page */
@@ -129,7 +133,8 @@ const retryButton = (page) => button("Retry now", () => page.refresh());
 
 /** @param {Page} page */
 function noLeader(page) {
-  const server = identity.isServer && identity.dc === page.dc ? identity.node : "a server";
+  // A client agent's copy has the same headers as the answer of a server without a leader.
+  const source = identity.isServer && identity.dc === page.dc ? identity.node : "a server or this agent's copy";
   // A server that has never had a leader reports no usable age.
   const hasAge = page.lastContact > 0 && page.lastContact < Date.now() / 2;
   const age = hasAge ? `${duration(page.lastContact)} old` : "which may be outdated";
@@ -139,7 +144,7 @@ function noLeader(page) {
       "span",
       null,
       h("b", null, "No leader: writes fail. "),
-      h("span", { "aria-live": "off" }, `Showing data from ${server}, ${age}.`),
+      h("span", { "aria-live": "off" }, `Showing data from ${source}, ${age}.`),
     ),
     page.route.section !== "overview" && h("a", { href: page.href("overview") }, "Find out why"),
   );
@@ -152,6 +157,11 @@ function describe(page, error) {
     return ["Can't reach the agent. Retrying…", "Check that the agent is running and reachable from this machine."];
   if (page.dc !== identity.dc && /No path to datacenter|failed to get conn/.test(message))
     return [`Can't reach datacenter ${page.dc}. Retrying…`, message];
+  if (/No known Consul servers|no server answers|failed to get conn/.test(message))
+    return [
+      "No server answers. Retrying…",
+      `Applications get only this agent's copies. The last error was: ${message}`,
+    ];
   return [message.includes("No cluster leader") ? "No leader: writes fail." : "The agent returned an error.", message];
 }
 

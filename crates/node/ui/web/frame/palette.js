@@ -10,7 +10,7 @@ import { openSignIn } from "../components/sign-in.js";
 import { mayBeAddress, readAddresses } from "../lib/addresses.js";
 import { messageOf } from "../lib/api.js";
 import { find, h, redraw } from "../lib/dom.js";
-import { matcher } from "../lib/format.js";
+import { matcher, visibleName } from "../lib/format.js";
 import { isPaused, togglePause } from "../lib/live.js";
 import { navigate } from "../lib/router.js";
 import { browserStorage } from "../lib/storage.js";
@@ -175,7 +175,7 @@ class Palette {
               "aria-selected": String(at === this.selected),
               onclick: () => choose(item),
             },
-            h("span", null, item.label),
+            h("span", null, visibleName(item.label)),
             h("small", null, item.kind),
           ),
         ),

@@ -18,6 +18,8 @@ export const DENIED = "Permission denied";
 
 export const UNKNOWN_TOKEN = "The servers don't know this token. It may have been deleted, or have expired.";
 
+const BROKEN_SNAPSHOT = "The file is cut off or damaged, or it is no snapshot";
+
 /** The resources that have no names. @type {Record<string, string>} */
 const RESOURCES = { acl: "tokens and policies", operator: "operator data", keyring: "the gossip keys" };
 
@@ -38,19 +40,28 @@ function plainReason(reason) {
   return /^\w+$/.test(resource) ? lacks(access, resource, name) : lacks(access, [resource, name].join(" ").trim());
 }
 
+/** Rewords the text of an error, also one that an agent has passed on in a report. @param {string} text */
+export function plainError(text) {
+  const bare = text
+    .replace(/Unexpected response code: \d+ \((.*)\)/s, "$1")
+    .replace(/rpc error(?: making call)?: /g, "")
+    .trim();
+  const denial = /^(?:Permission denied|\w+ keyring denied (?:by|due to) ACLs)(?:: (.*))?$/s.exec(bare);
+  if (denial) return `${DENIED}. ${plainReason(denial[1] ?? "")}`.trim();
+  return bare
+    .replace(/^.*ACL not found$/, UNKNOWN_TOKEN)
+    .replace(/^failed to (?:decompress snapshot|read snapshot file): (.*)/s, `${BROKEN_SNAPSHOT} ($1).`);
+}
+
 export class ApiError extends Error {
-  /** A denial gets plain words, and the status 403 even where Consul 0.7.1 has another. @param {number} status @param {string} text */
+  /** A denial gets the status 403 even where Consul 0.7.1 has another. @param {number} status @param {string} text */
   constructor(status, text) {
-    const denial = /^(?:rpc error: )*(?:Permission denied|\w+ keyring denied (?:by|due to) ACLs)(?:: (.*))?$/s.exec(
-      text.trim(),
-    );
-    const message = denial
-      ? `${DENIED}. ${plainReason(denial[1] ?? "")}`
-      : text.replace(/^.*ACL not found\s*$/, UNKNOWN_TOKEN);
-    super(message.trim() || `The agent returned status ${status}.`);
-    this.status = denial ? 403 : status;
+    super(plainError(text) || `The agent returned status ${status}.`);
+    this.status = this.message.startsWith(`${DENIED}.`) ? 403 : status;
   }
 }
+
+const unreachable = () => new ApiError(UNREACHABLE, "Can't reach the agent.");
 
 /** Returns the message of a 403 without its title. @param {unknown} error */
 export const denialReason = (error) => messageOf(error).replace(`${DENIED}.`, "").trim();
@@ -93,9 +104,7 @@ export async function send(path, { query = {}, method, body, signal, timeout = T
     headers: { "X-Requested-With": "XMLHttpRequest", ...(token ? { "X-Consul-Token": token } : {}) },
   }).catch(() => null);
   // A proxy answers 502 or 504 for an agent that is down.
-  if (!response || response.status === 502 || response.status === 504) {
-    throw new ApiError(UNREACHABLE, "Can't reach the agent.");
-  }
+  if (!response || response.status === 502 || response.status === 504) throw unreachable();
   const isMissing = response.status === 404 && response.headers.has("X-Consul-Index");
   const isRolledBack = response.status === 409 && path === "txn";
   if (!response.ok && !isMissing && !isRolledBack) throw new ApiError(response.status, await response.text());
@@ -107,7 +116,7 @@ export async function request(path, options = {}) {
   const response = await send(path, options);
   const receivedAt = performance.now();
   const { headers, status } = response;
-  const text = await response.text();
+  const text = await response.text().catch(() => Promise.reject(unreachable()));
   return {
     // Flags have 64 bits and numbers 53, so they become strings. Inside a string the quotes would be escaped.
     data: text && status !== 404 ? JSON.parse(text.replace(/("Flags": ?)(\d+)/g, '$1"$2"')) : null,

@@ -20,8 +20,14 @@
 /** @type {Record<string, [Status, string]>} */
 const STATES = { ok: ["passing", "Up to date"], starting: ["warning", "Starting"], none: ["warning", "None"] };
 
-/** A state of a later release counts as a failure. @param {string} state @returns {[Status, string]} */
-export const describeState = (state) => STATES[state] ?? ["critical", "Failing"];
+/**
+ * A state of a later release counts as a failure. Only the leader uploads, so no other server knows the present state.
+ * @param {string} state @param {boolean} isConfirmed whether a leader answers @returns {[Status, string]}
+ */
+export function describeState(state, isConfirmed) {
+  if (!isConfirmed && state !== "none") return ["warning", "Unknown"];
+  return STATES[state] ?? ["critical", "Failing"];
+}
 
 /**
  * Returns the problems of a destination or of the servers. An agent of release 0.7.0 has only their sentences.

@@ -1,10 +1,12 @@
 /**
  * Line-based difference and three-way merge.
  * @typedef {{ kind: "same" | "removed" | "added" | "skipped", text: string }} Line
+ * @typedef {{ start: number, end: number, shift: number, before?: Run }} Run equal lines, from `start` to `end` in the
+ *   first text, and `shift` lines earlier in the second
  */
 
-/** Beyond this size of the table, all lines between the common start and end count as replaced. */
-const CELLS_MAX = 4_000_000;
+/** If more lines have moved, all between the common start and end count as replaced. */
+const EDITS_MAX = 2000;
 const CONTEXT_LINES = 2;
 
 /** @param {Line["kind"]} kind @param {string[]} texts @returns {Line[]} */
@@ -27,26 +29,54 @@ export function diff(before, after) {
 
 /** Aligns lines by their longest common subsequence. @param {string[]} a @param {string[]} b */
 function align(a, b) {
-  if (a.length * b.length > CELLS_MAX) return [...lines("removed", a), ...lines("added", b)];
-  const width = b.length + 1;
-  const common = new Uint16Array((a.length + 1) * width);
-  for (let i = a.length - 1; i >= 0; i--) {
-    for (let j = b.length - 1; j >= 0; j--) {
-      const at = i * width + j;
-      common[at] = a[i] === b[j] ? common[at + width + 1] + 1 : Math.max(common[at + width], common[at + 1]);
+  // A line that only one text has can't match, so it needs no search. That leaves few edits even in a long text.
+  const [sharedA, sharedB] = [sharedPositions(a, b), sharedPositions(b, a)];
+  const runs = commonRuns(
+    sharedA.map((at) => a[at]),
+    sharedB.map((at) => b[at]),
+  );
+  const parts = [];
+  let [nextA, nextB] = [0, 0];
+  for (const { start, end, shift } of runs) {
+    for (let at = start; at < end; at++) {
+      const [inA, inB] = [sharedA[at], sharedB[at - shift]];
+      parts.push(lines("removed", a.slice(nextA, inA)), lines("added", b.slice(nextB, inB)), lines("same", [a[inA]]));
+      [nextA, nextB] = [inA + 1, inB + 1];
     }
   }
-  /** @type {Line[]} */
-  const result = [];
-  let [i, j] = [0, 0];
-  while (i < a.length && j < b.length) {
-    if (a[i] === b[j]) {
-      result.push({ kind: "same", text: a[i++] });
-      j++;
-    } else if (common[(i + 1) * width + j] >= common[i * width + j + 1]) result.push({ kind: "removed", text: a[i++] });
-    else result.push({ kind: "added", text: b[j++] });
+  return [...parts.flat(), ...lines("removed", a.slice(nextA)), ...lines("added", b.slice(nextB))];
+}
+
+/** Returns the positions of the lines that the other text has too. @param {string[]} own @param {string[]} other */
+function sharedPositions(own, other) {
+  const known = new Set(other);
+  return [...own.keys()].filter((at) => known.has(own[at]));
+}
+
+/**
+ * Myers' greedy algorithm, from "An O(ND) Difference Algorithm and Its Variations". Its time follows the number of edits.
+ * @param {string[]} a @param {string[]} b
+ */
+function commonRuns(a, b) {
+  const limit = Math.min(EDITS_MAX, a.length + b.length);
+  /** The last run of the path that gets furthest with each shift, at `limit + shift`. @type {(Run | undefined)[]} */
+  const furthest = Array(2 * limit + 1);
+  for (let edits = 0; edits <= limit; edits++) {
+    for (let shift = -edits; shift <= edits; shift += 2) {
+      const [removing, adding] = [furthest[limit + shift - 1], furthest[limit + shift + 1]];
+      const isRemoval = removing && (!adding || removing.end >= adding.end);
+      const start = isRemoval ? removing.end + 1 : (adding?.end ?? 0);
+      let end = start;
+      while (end < a.length && a[end] === b[end - shift]) end++;
+      const last = { start, end, shift, before: isRemoval ? removing : adding };
+      furthest[limit + shift] = last;
+      if (end < a.length || end - shift < b.length) continue;
+      const runs = [];
+      for (let /** @type {Run | undefined} */ run = last; run; run = run.before) runs.push(run);
+      return runs.reverse();
+    }
   }
-  return [...result, ...lines("removed", a.slice(i)), ...lines("added", b.slice(j))];
+  return [];
 }
 
 /** Keeps the changed lines and their context. @param {Line[]} all */

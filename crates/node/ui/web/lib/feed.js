@@ -137,8 +137,7 @@ export class Feed {
   /** @param {Query} query @param {AbortSignal} signal */
   async #read(query, signal) {
     const all = { order: "desc", values: "false", limit: CHANGES_MAX, ...this.query, ...query };
-    const method = this.options.isMain && !query.after ? "readList" : "read";
-    const { data, index } = await this.page[method]("history/changes", all, { signal, timeout: WAIT_SECONDS * 1500 });
+    const { data, index } = await this.page.read("history/changes", all, { signal, timeout: WAIT_SECONDS * 1500 });
     const answer =
       /** @type {{ Changes: Change[], Cursor: string, More: boolean, Gaps: Gap[], Restores: Change[] }} */ (data);
     // A restore has replaced the objects of every filter, so it is a record of every list.

@@ -1,4 +1,4 @@
-/** Formats numbers, times, file names, stores and shell commands, and matches search words. */
+/** Formats numbers, times, names, stores and shell commands, and matches search words. */
 
 /** Groups digits; `toLocaleString` would load locale data during the first draw. @param {number} value */
 export const number = (value) => String(value).replace(/\B(?=(\d{3})+$)/g, ",");
@@ -25,6 +25,14 @@ export function duration(milliseconds) {
 /** @param {string} time RFC 3339 */
 export const ago = (time) => `${duration(Date.now() - Date.parse(time))} ago`;
 
+/** Converts a typed duration into one for the API, which knows no days. Empty text stays. @param {string} typed */
+export function apiDuration(typed) {
+  const text = typed.toLowerCase().replace(/\s/g, "");
+  if (!/^(0|(\d+(\.\d+)?(ms|[smhd]))*)$/.test(text))
+    throw new Error(`Write "${typed}" with a unit, as in 90m, 12h or 7d.`);
+  return text.replace(/([\d.]+)d/g, (_, days) => `${days * 24}h`);
+}
+
 /** Returns the local time of day, with the date unless it is today, and the year unless it is this one. @param {string | number} time */
 export function clock(time) {
   const date = new Date(time);
@@ -33,6 +41,16 @@ export function clock(time) {
   const shown = day.slice(4, day.slice(11) === today.slice(11) ? 10 : undefined);
   return (day === today ? "" : `${shown}, `) + date.toTimeString().slice(0, 5);
 }
+
+/**
+ * Marks what would make two names look alike: spaces at an end or in a row, and characters that draw nothing. The two
+ * joiners stay, since emoji and some scripts need them.
+ * @param {string} name
+ */
+export const visibleName = (name) =>
+  name
+    .replace(/(?! |\u200c|\u200d)[\p{Cc}\p{Cf}\p{Z}␣]/gu, (char) => `\\u{${char.codePointAt(0)?.toString(16)}}`)
+    .replace(/(?<=^| ) | (?=$| )/g, "␣");
 
 /** Lists the first names and counts the others. `count` is the number of all, if `names` is cut. @param {string[]} names */
 export function abridge(names, limit = 3, count = names.length) {

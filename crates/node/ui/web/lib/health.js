@@ -46,6 +46,16 @@ export const failsNode = (check) => !check.ServiceID && isOut(check);
 export const isDown = (service) =>
   !!service && !service.InstancesHealthy && statusOf(service.FailingCheck) !== "maintenance";
 
+/** The words of `consul status` for a service. @type {Record<Status, string>} */
+export const SERVICE_HEALTH = { critical: "down", warning: "degraded", maintenance: "maintenance", passing: "passing" };
+
+/** A service with a healthy instance is only degraded, however its other instances fail. @param {ServiceSummary} service @returns {Status} */
+export function serviceStatus(service) {
+  if (isDown(service)) return "critical";
+  const worst = statusOf(service.FailingCheck);
+  return worst === "critical" ? "warning" : worst;
+}
+
 /** Marks the checks of nodes and instances in maintenance, which are expected to fail. @param {Check[]} checks @returns {Check[]} */
 export function withPlanned(checks) {
   const owner = (/** @type {Check} */ check, id = check.ServiceID) => JSON.stringify([check.Node, id]);
@@ -80,9 +90,15 @@ export function withMaintenance(services, checks) {
   });
 }
 
+/** A node may have thousands of instances, each of which needs its checks. @type {WeakMap<CatalogNode, Map<string, Check[]>>} */
+const checksByInstance = new WeakMap();
+
 /** Returns the node's own checks and those of one instance, worst first. @param {CatalogNode} node */
-export const checksOf = (node, serviceId = "") =>
-  worstFirst(node.Checks.filter((check) => !check.ServiceID || check.ServiceID === serviceId));
+export function checksOf(node, serviceId = "") {
+  const groups = checksByInstance.get(node) ?? Map.groupBy(node.Checks, (check) => check.ServiceID);
+  checksByInstance.set(node, groups);
+  return worstFirst([...new Set(["", serviceId])].flatMap((id) => groups.get(id) ?? []));
+}
 
 /** Counts instances that DNS returns, which includes those with warnings. @param {ServiceSummary} service */
 export const healthyShare = (service) => `${service.InstancesHealthy} of ${service.InstanceCount}`;

@@ -14,7 +14,7 @@
  *   keyCounts?: { Created: number, Changed: number, Deleted: number } }} HistoryRecord
  */
 
-import { number, plural } from "./format.js";
+import { number, plural, visibleName } from "./format.js";
 
 /** The nouns for one and for many objects of each kind. @type {Record<string, [string, string]>} */
 export const KINDS = {
@@ -60,7 +60,7 @@ const shorten = (description) => description?.replace(/^token created via login/
 
 /** @param {{ Kind: string, Name: string }} object @param {Map<string, string>} [names] by id */
 export const nameOf = (object, names) =>
-  hasId(object) ? shorten(names?.get(object.Name)) || object.Name.slice(0, 8) : object.Name;
+  hasId(object) ? shorten(names?.get(object.Name)) || object.Name.slice(0, 8) : visibleName(object.Name);
 
 /** @param {Change[]} changes @returns {HistoryRecord[]} */
 export const toRecords = (changes) =>
@@ -106,7 +106,7 @@ export function summarize(record, names) {
   }
   const line = { action, verb: VERBS[action], rest };
   if (main.length === 1 && !first) return { ...line, what: nounsOf(kind)[0], name: nameOf(main[0], names) };
-  const name = kind === "kv" ? commonFolder(keysOf(record)) : "";
+  const name = kind === "kv" ? visibleName(commonFolder(keysOf(record))) : "";
   const count = first && !counts ? `${number(total)}+ ${nounsOf(kind)[1]}` : plural(total, ...nounsOf(kind));
   return { ...line, what: name ? `${count} in` : count, name };
 }
@@ -144,7 +144,7 @@ export function parsePoint(text, now = Date.now()) {
     .replace(/^(\d+) (second|minute|hour|day)s? ago$/, (_, count, unit) => `-${count}${unit[0]}`);
   if (/^\d{1,15}$/.test(point)) return point;
   let time = parseClock(point, now);
-  if (/^-(\d+[smhd])+$/.test(point)) {
+  if (/^-?(\d+[smhd])+$/.test(point)) {
     time = now;
     for (const [, count, unit] of point.matchAll(/(\d+)(.)/g))
       time -= Number(count) * UNIT_MS[/** @type {"s"} */ (unit)];

@@ -5,10 +5,11 @@
  * @typedef {{ Key: string, Value: string | null, Flags: string, ModifyIndex: number, Session?: string }} Entry
  * @typedef {{ Key: string, Folder?: boolean, Size: number, Flags?: string, Session?: string, ModifyIndex: number,
  *   Modified?: import("./health.js").ChangeTime, role?: import("./semaphores.js").LockedKey["role"] }} KeySummary
+ * @typedef {{ Total: number, Keys: KeySummary[] }} Listing
  * @typedef {{ Results: { KV: Entry }[] | null, Errors: { What: string }[] | null }} Outcome
  */
 
-import { ApiError, hasStatus, segment } from "./api.js";
+import { ApiError, hasStatus, segment, UNREACHABLE } from "./api.js";
 import { fromBase64, VALUE_BYTES_MAX } from "./value.js";
 
 /** A failed check-and-set. */
@@ -42,13 +43,47 @@ export const readKey = async (page, key) => (await read(page, "get", key)).at(0)
 /** Returns the readable keys that begin with one of up to 64 names. @param {Page} page @param {string[]} names */
 export const readKeys = (page, names) => read(page, "get-tree", ...names);
 
+/**
+ * Puts the folders of a listing first. The servers sort only by name, so a cut listing may lack some.
+ * @param {Page} page @param {Listing} listing @param {import("./api.js").Query} query that of the listing
+ * @param {AbortSignal} signal @returns {Promise<Listing>}
+ */
+export async function withFoldersFirst(page, { Total, Keys }, query, signal) {
+  let folders = Keys.filter((row) => row.Folder);
+  if (query.separator && Keys.length < Total) {
+    // Only the keys of folders have the separator in the rest of their name.
+    folders = (await page.read("internal/ui/keys", { ...query, contains: query.separator }, { signal })).data.Keys;
+  }
+  return { Total, Keys: [...folders, ...Keys.filter((row) => !row.Folder)].slice(0, Keys.length) };
+}
+
 /** @param {number} bytes */
 export function checkSize(bytes) {
   if (bytes > VALUE_BYTES_MAX) throw new Error("The value is larger than the limit of 512 KiB.");
 }
 
-/** Writes a key if its index is still `ModifyIndex`, 0 for a new key. @param {Page} page @param {Entry} entry @returns {Promise<Entry>} */
-export async function writeKey(page, { Key, Value, Flags, ModifyIndex }) {
+/** The last write that got no response. If it has arrived, its repetition fails as a conflict. */
+let unanswered = "";
+
+/** Writes a key if its index is still `ModifyIndex`, 0 for a new key. @param {Page} page @param {Entry} entry */
+export async function writeKey(page, entry) {
+  try {
+    return await checkAndSet(page, entry);
+  } catch (error) {
+    const attempt = JSON.stringify([page.dc, entry]);
+    if (hasStatus(error, UNREACHABLE)) unanswered = attempt;
+    const stored = unanswered === attempt && (await readKey(page, entry.Key).catch(() => null));
+    if (!stored || stored.ModifyIndex === entry.ModifyIndex || !hasSameValue(stored, entry)) throw error;
+    unanswered = "";
+    return stored;
+  }
+}
+
+/** The API returns null for an empty value. @param {Entry} one @param {Entry} other */
+export const hasSameValue = (one, other) => (one.Value ?? "") === (other.Value ?? "");
+
+/** @param {Page} page @param {Entry} entry @returns {Promise<Entry>} */
+async function checkAndSet(page, { Key, Value, Flags, ModifyIndex }) {
   checkSize(atob(Value ?? "").length);
   try {
     const [written] = await write(page, { Verb: "cas", Key, Value, Flags, Index: ModifyIndex });

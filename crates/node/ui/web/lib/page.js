@@ -1,8 +1,10 @@
 /** @import { Options, Query, Result } from "./api.js" */
 /** @import { Route } from "./router.js" */
 
-import { hasStatus, request, UNREACHABLE } from "./api.js";
+import { ApiError, hasStatus, request, UNREACHABLE } from "./api.js";
 import { h, redraw } from "./dom.js";
+import { visibleName } from "./format.js";
+import { isUnknownToken } from "./identity.js";
 import { mayBlock, POLL_MS, UpdateLoop } from "./live.js";
 import { currentPlace, href } from "./router.js";
 
@@ -75,7 +77,10 @@ export class Page {
       return (await request(path, { method: "PUT", ...options, query: { dc: this.dc, ...options.query } })).data;
     } catch (error) {
       if (!hasStatus(error, UNREACHABLE)) throw error;
-      throw new Error("Can't reach the agent. Check whether the change was applied before you repeat it.");
+      throw new ApiError(
+        UNREACHABLE,
+        "Can't reach the agent. Check whether the change was applied before you repeat it.",
+      );
     } finally {
       this.refresh();
     }
@@ -156,13 +161,13 @@ export class Page {
     });
   }
 
-  /** Polls with a tiny read: a blocking query notices neither a lost leader nor a link that drops packets. */
+  /** Polls with a tiny read: a blocking query misses a lost leader, a link that drops packets, and the end of its token. */
   monitorConnection() {
     this.poll(async () => {
       try {
         this.#noteLeader(await this.read("health/node/-", {}, { timeout: PROBE_TIMEOUT_MS }));
       } catch (error) {
-        if (!hasStatus(error, 403)) throw error;
+        if (!hasStatus(error, 403) || isUnknownToken(error)) throw error;
       }
     });
   }
@@ -187,11 +192,12 @@ export class Page {
 
   /** Returns a link to a named object. @param {string} section @param {string} name */
   link(section, name) {
-    return h("a", { href: section === "kv" ? this.href("kv", "", { key: name }) : this.href(section, name) }, name);
+    const address = section === "kv" ? this.href("kv", "", { key: name }) : this.href(section, name);
+    return h("a", { href: address }, visibleName(name));
   }
 
   /** Returns the main link of a row, which `j` and `k` move to. @param {string} section @param {string} name */
   rowLink(section, name, label = name) {
-    return h("a", { href: this.href(section, name), "data-row": true, title: label }, label);
+    return h("a", { href: this.href(section, name), "data-row": true, title: label }, visibleName(label));
   }
 }

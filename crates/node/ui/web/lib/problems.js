@@ -167,12 +167,14 @@ export function findEvents(records, failing) {
   return events.sort((a, b) => b.first.Index - a.first.Index);
 }
 
-/** Describes how many voters are alive, and how many more may fail. @param {Pick<import("./peers.js").Peer, "Voter" | "state">[]} peers */
+/** Describes how many voters are alive, how many more may fail, and how many servers stand by. @param {Pick<import("./peers.js").Peer, "Voter" | "state">[]} peers */
 export function describeQuorum(peers) {
   const voters = peers.filter((peer) => peer.Voter);
   const [alive, unknown] = ["alive", "unknown"].map((state) => voters.filter((peer) => peer.state === state).length);
   const all = plural(voters.length, "server");
   if (unknown) return `${all}, state of ${unknown} unknown`;
   const spare = alive - Math.floor(voters.length / 2) - 1;
-  return `${alive} of ${all}, ${spare < 0 ? "no quorum" : `can lose ${spare || "none"}`}`;
+  const standbys = peers.filter((peer) => !peer.Voter && peer.state === "alive").length;
+  const quorum = `${alive} of ${all}, ${spare < 0 ? "no quorum" : `can lose ${spare || "none"}`}`;
+  return standbys ? `${quorum}; ${plural(standbys, "stands", "stand")} by` : quorum;
 }

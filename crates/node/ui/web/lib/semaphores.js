@@ -5,7 +5,8 @@
  * @typedef {{ Key: string, Flags?: string, Session?: string, role?: keyof typeof ROLES }} LockedKey
  */
 
-import { folderOf, readKeys } from "./kv.js";
+import { plural } from "./format.js";
+import { baseName, folderOf, readKeys } from "./kv.js";
 
 const FLAGS = "16210313421097356768";
 /** The limit of one transaction. */
@@ -25,6 +26,13 @@ function holdersIn(value) {
   } catch {
     return null;
   }
+}
+
+/** Says what a write to a key can break, if a session holds it or it names the holders of a semaphore. @param {import("./kv.js").Entry | null} [entry] */
+export function lockWarning(entry) {
+  if (entry?.Session) return "Writing to a locked key can break the application that holds the lock.";
+  const holders = entry && baseName(entry.Key) === ".lock" ? Object.keys(holdersIn(entry.Value) ?? {}).length : 0;
+  return holders ? `This key names the ${plural(holders, "holder")} of a semaphore. A write can stop their jobs.` : "";
 }
 
 /** Sets the role of each key that is a contender's. @param {Page} page @param {LockedKey[]} keys */

@@ -3,7 +3,7 @@
 import { actions, codeBlock, field, heading, properties } from "../components/controls.js";
 import { table } from "../components/table.js";
 import { h } from "../lib/dom.js";
-import { plural } from "../lib/format.js";
+import { apiDuration, plural } from "../lib/format.js";
 import { aclButton, deleteButton, editButton, idOf, openEditor, openList, openObject } from "./acl/objects.js";
 
 /** @param {object} [config] */
@@ -40,7 +40,7 @@ const METHOD = {
       field("Configuration in JSON", form, "Config", { rows: 12 }),
     ];
     openEditor(page, METHOD, method, body, (put) =>
-      put({ ...form, MaxTokenTTL: form.MaxTokenTTL || undefined, Config: JSON.parse(form.Config) }),
+      put({ ...form, MaxTokenTTL: apiDuration(form.MaxTokenTTL) || undefined, Config: JSON.parse(form.Config) }),
     );
   },
 };

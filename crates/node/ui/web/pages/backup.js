@@ -2,14 +2,14 @@
  * Backup: the servers' verdict, what each store can restore, and snapshots in files.
  *
  * @import { Archive, Destination, Explanation, Verdict } from "../lib/backup.js"
- * @import { KeptRestore } from "./backup/restore.js"
  * @import { Page } from "../lib/page.js"
- * @typedef {{ Timeline: string, Archives: Archive[], Restores?: KeptRestore[] }} HistoryStatus
+ * @typedef {{ Timeline: string, TimelineIndex: number, Origin: string, Archives: Archive[],
+ *   Restores?: import("./backup/restore.js").KeptRestore[] }} HistoryStatus
  * @typedef {{ text: string, typedAt: number, slider: number, isDryRun: boolean,
  *   fixed?: { key: string, point: Point | undefined } }} Choice an age counts from `typedAt`
  * @typedef {{ id: string, at: string | number }} Point a timeline, and the value of `-at`
- * @typedef {{ page: Page, verdict: Verdict, store: Destination, choice: Choice, status: string,
- *   history: HistoryStatus | null }} Card
+ * @typedef {{ page: Page, verdict: Verdict, store: Destination, choice: Choice, isConfirmed: boolean, isWorking: boolean,
+ *   history: HistoryStatus | null }} Card `isConfirmed` if a leader answers, and `isWorking` if the store doesn't fail either
  * @typedef {ReturnType<typeof spansOf>[number]} Span
  */
 
@@ -53,12 +53,12 @@ export function open(page) {
   /** @param {string} subject @param {unknown} error */
   const unknown = (subject, error) => notice("warning", [`${subject} is unknown`, ...explain(error)].join(". "));
   /** @param {Verdict} verdict */
-  const cards = (verdict) => [
-    verdictCard(page, verdict),
+  const cards = (verdict, isConfirmed = page.hasLeader && !leader.error) => [
+    verdictCard(page, verdict, isConfirmed),
     Boolean(history.error) && unknown("What the stores can restore", history.error),
     verdict.Destinations.map((store) => {
       choices[store.ID] ??= { text: "", typedAt: Date.now(), slider: 0, isDryRun: false };
-      return storeCard({ page, verdict, store, choice: choices[store.ID], history: history.data });
+      return storeCard({ page, verdict, store, choice: choices[store.ID], isConfirmed, history: history.data });
     }),
   ];
   return () => [
@@ -69,13 +69,13 @@ export function open(page) {
       !restore?.progress && fileButton("Restore from file…", choose, requires(page, "acl")),
     ),
     restore?.view() ?? [
-      undoNotice(page),
+      undoNotice(page, history.data),
       backup.data
         ? cards(leader.data ?? backup.data)
         : backup.error
           ? unknown("The state of the backup", backup.error)
           : loading(),
-      keptRestores(page, history.data?.Restores ?? []),
+      history.data && keptRestores(page, history.data),
     ],
   ];
 }
@@ -117,10 +117,11 @@ function conflictTable(headings, rows) {
 /** Returns whether a problem of a server is about a store. @param {Explanation} problem @param {Destination} store */
 const concerns = (problem, store) => problem.Store !== "" && problem.Store === store.Store;
 
-/** @param {Page} page @param {Verdict} verdict */
-function verdictCard(page, verdict) {
+/** @param {Page} page @param {Verdict} verdict @param {boolean} isConfirmed */
+function verdictCard(page, verdict, isConfirmed) {
   const { State, Destinations, Rehearsal, DataOnly } = verdict;
-  const [status, label] = describeState(State);
+  const [status, label] = describeState(State, isConfirmed);
+  const isUnknown = page.failure || label === "Unknown";
   const result = Rehearsal?.Failure ? h("b", null, "and failed") : `in ${Rehearsal?.Duration}`;
   const rehearsal = Rehearsal ? [`Rehearsed ${ago(Rehearsal.Time)}, `, result] : "Never rehearsed";
   return h(
@@ -130,7 +131,7 @@ function verdictCard(page, verdict) {
       "header",
       null,
       badge(status, label),
-      h("h2", null, page.failure ? "The present state is unknown" : (TITLES[State] ?? "Don't count on the backup")),
+      h("h2", null, isUnknown ? "The present state is unknown" : (TITLES[State] ?? "Don't count on the backup")),
       State !== "none" && h("span", "trailing quiet", rehearsal),
     ),
     problemsOf(verdict)
@@ -167,21 +168,18 @@ const locationOf = (store) => store.Store || store.Location || store.Name;
 /** Returns the time in the name of a snapshot, or NaN for another text. @param {string} name */
 const timeOf = (name) => Number(name.match(/^consul-(\d+)\.snap/)?.[1]) / 1e6;
 
-/** @param {Omit<Card, "status">} facts */
+/** @param {Omit<Card, "isWorking">} facts */
 function storeCard(facts) {
-  const { page, verdict, store } = facts;
+  const { page, verdict, store, isConfirmed } = facts;
   const problems = [...problemsOf(store), ...problemsOf(verdict).filter((problem) => concerns(problem, store))];
   const hasFailed = problems.length > 0 || verdict.Tests?.some((test) => test.Failure && test.Store === store.Store);
   const due = Date.parse(store.DueTime) - Date.now();
-  /** @type {ReturnType<typeof describeState>} */
-  let state = describeState(hasFailed ? "failing" : store.State);
+  let state = describeState(hasFailed ? "failing" : store.State, isConfirmed);
   if (state[0] === "passing" && due < 0) state = ["warning", "Snapshot due"];
-  // Only the leader uploads, so the others know of no upload.
-  if (state[0] === "warning" && !page.hasLeader) state = ["warning", "Unknown"];
   const [status] = state;
   return h(
     "article",
-    { key: store.ID, class: `card store ${status}` },
+    { key: store.ID, class: `card store ${status}${isConfirmed ? "" : " unconfirmed"}` },
     h(
       "header",
       null,
@@ -196,8 +194,8 @@ function storeCard(facts) {
       ),
     ),
     problems.map(problemLines),
-    proofs(verdict, store),
-    restorePoints({ ...facts, status }),
+    proofs(facts),
+    restorePoints({ ...facts, isWorking: isConfirmed && status !== "critical" }),
     hasFailed &&
       h(
         "details",
@@ -208,13 +206,13 @@ function storeCard(facts) {
   );
 }
 
-/** Says what is proved of a store, and what isn't. @param {Verdict} verdict @param {Destination} store */
-function proofs({ Tests }, { Store, Continuous, Reread, Loss }) {
+/** Says what is proved of a store, and what isn't. @param {Omit<Card, "isWorking">} card */
+function proofs({ verdict: { Tests }, store: { Store, Continuous, Reread, Loss }, isConfirmed }) {
   const untested = (Tests ?? []).filter((it) => it.Unknown && it.Store === Store).map((it) => it.Server);
   return [
     Reread
       ? line(
-          badge(Reread.Damaged ? "critical" : Reread.Unverified ? "warning" : "passing", "Reread"),
+          badge(Reread.Damaged ? "critical" : Reread.Unverified || !isConfirmed ? "warning" : "passing", "Reread"),
           `${ago(Reread.Time)}: ${plural(Reread.Objects, "object")}, ${number(Reread.Unverified)} unverified, ${number(Reread.Damaged)} damaged`,
         )
       : Continuous && line(h("span", "quiet", "No reread of the stored objects is known yet.")),
@@ -224,7 +222,7 @@ function proofs({ Tests }, { Store, Continuous, Reread, Loss }) {
 }
 
 /** Returns the spans of a store, with times in milliseconds. The one that still grows is the last. @param {Card} card */
-function spansOf({ store, history, status }) {
+function spansOf({ store, history, isWorking }) {
   const archive = history?.Archives.find((it) => it.Destination === store.Name && it.FirstIndex);
   const listed = store.Coverage?.Spans
     // The servers know of uploads since the store was listed.
@@ -235,7 +233,7 @@ function spansOf({ store, history, status }) {
     const [first, last] = [it.FirstTime, it.Time].map(Date.parse);
     const isLeft = it.Timeline !== history?.Timeline;
     // The last write is also the state until the next one, which only a working backup can vouch for.
-    const isCurrent = it === archive && !isLeft && status !== "critical";
+    const isCurrent = it === archive && !isLeft && isWorking;
     const end = isCurrent ? Math.max(last, Date.now() - store.LagSeconds * 1000) : last;
     return { ...it, first, last, end, isLeft, id: it.Timeline.slice(0, 8), isRival: isLeft && it.Contested };
   });
@@ -279,7 +277,7 @@ function restorePoints(card) {
     ),
     newest &&
       field("Time or index", choice, "text", {
-        placeholder: "such as 09:14 or -10m",
+        placeholder: "such as 09:14 or 10m",
         oninput: () => (choice.typedAt = Date.now()),
       }),
     names.length > 1 &&
@@ -301,7 +299,7 @@ function restorePoints(card) {
 }
 
 /** Draws what the servers report, and hatches the rest. @param {Card} card @param {Span[]} spans @param {Span[]} rivals */
-function picture({ store, choice, status, history }, spans, rivals) {
+function picture({ store, choice, isWorking, history }, spans, rivals) {
   const { Coverage } = store;
   const saved = Date.parse(store.SnapshotTime);
   const snapshots = (Coverage ? Coverage.Snapshots.map(timeOf) : [saved]).filter(Boolean);
@@ -328,7 +326,7 @@ function picture({ store, choice, status, history }, spans, rivals) {
   parts.push([isKnown ? "bare" : "unknown", isKnown ? "Only snapshots" : unknown, { width: "100%" }]);
   drawn.forEach((it, at) => {
     const before = drawn[at - 1];
-    add("span", status === "critical" ? "Restorable when last reported" : "Restorable", it.first, it.end);
+    add("span", isWorking ? "Restorable" : "Restorable when last reported", it.first, it.end);
     if (before?.id === it.id) add("lack", "Gap", before.end, it.first);
     else add("start", at > 0 && "New timeline", it.first);
   });

@@ -4,7 +4,7 @@
  * The parameter `key` is a folder if it ends in a slash. With `in`, it is always a key, and `in` is the length of the
  * prefix that the list shows. `deleted` adds the deleted keys, and `at` shows the keys as of a point.
  *
- * @import { KeySummary } from "../lib/kv.js"
+ * @import { KeySummary, Listing } from "../lib/kv.js"
  * @import { Page } from "../lib/page.js"
  */
 
@@ -31,9 +31,18 @@ import { icon, tags } from "../components/status.js";
 import { table } from "../components/table.js";
 import { clearUndo, offerUndo, toast } from "../components/toast.js";
 import { h } from "../lib/dom.js";
-import { number, plural, shellQuote, size } from "../lib/format.js";
+import { number, plural, shellQuote, size, visibleName } from "../lib/format.js";
 import { describePoint, parsePoint } from "../lib/history.js";
-import { baseName, ConflictError, deleteKey, deleteTree, exportTree, folderOf, writeKey } from "../lib/kv.js";
+import {
+  baseName,
+  ConflictError,
+  deleteKey,
+  deleteTree,
+  exportTree,
+  folderOf,
+  withFoldersFirst,
+  writeKey,
+} from "../lib/kv.js";
 import { requires } from "../lib/permissions.js";
 import { href, navigate } from "../lib/router.js";
 import { addRoles, ROLES } from "../lib/semaphores.js";
@@ -61,7 +70,7 @@ export function open(page) {
 class KeyBrowser {
   folder = "";
   limit = PAGE_SIZE;
-  /** @type {{ Total: number, Keys: KeySummary[] } | null} */
+  /** @type {Listing | null} */
   listing = null;
   /** @type {KeyPanel | null} */
   panel = null;
@@ -86,7 +95,8 @@ class KeyBrowser {
     });
     const loop = page.watch(
       "internal/ui/keys",
-      async (listing, signal) => {
+      async (byName, signal) => {
+        const listing = await withFoldersFirst(page, byName, query(), signal);
         await addRoles(page, listing.Keys);
         signal.throwIfAborted();
         this.listing = listing;
@@ -216,7 +226,7 @@ class KeyBrowser {
         .slice(0, depth)
         .map((part) => `${part}/`)
         .join("");
-      const label = name || "(empty)";
+      const label = visibleName(name) || "(empty)";
       return depth === names.length && !this.panel ? label : crumb(label, this.href({ key }));
     });
   }
@@ -225,8 +235,7 @@ class KeyBrowser {
     const { page, past } = this;
     const { listing } = past ?? this;
     if (!listing) return loading();
-    const { Total } = listing;
-    const rows = listing.Keys.sort((a, b) => +!a.Folder - +!b.Folder);
+    const { Total, Keys: rows } = listing;
     if (!Total && past) return emptyState(`This folder had no ${this.filter && "matching "}keys then`);
     if (!Total && this.filter) return noMatches(page, "keys", this.reload);
     if (!Total && page.isFiltered) return hidden("key in this folder");
@@ -289,7 +298,7 @@ class KeyBrowser {
         "aria-current": key === this.panel?.key && "true",
       },
       icon(Folder ? FOLDER_ICON : KEY_ICON),
-      key.slice(folder.length) || "(value of this folder)",
+      visibleName(key.slice(folder.length)) || "(value of this folder)",
     );
   }
 }
@@ -330,12 +339,28 @@ function openNewKey(page, folder) {
   });
 }
 
-/** Returns a line for each locked key, with its holder if the token may read it. @param {Page} page @param {Pick<KeySummary, "Key" | "Session">[]} locked */
+/** Returns a line for each locked key, with its session if the token may read it. @param {Page} page @param {import("../lib/semaphores.js").LockedKey[]} locked */
 async function describeLocks(page, locked) {
   /** @type {import("./locks.js").Session[]} */
   const sessions = (locked.length && (await page.get("session/list"))) || [];
-  const holders = new Map(sessions.map(({ ID, Name, Node }) => [ID, `${Name || ID} on ${Node}`]));
-  return new Map(locked.map(({ Key, Session = "" }) => [Key, `${Key}, held by ${holders.get(Session) ?? Session}`]));
+  const names = new Map(sessions.map(({ ID, Name, Node }) => [ID, `${Name || ID} on ${Node}`]));
+  await addRoles(page, locked);
+  return locked.map(({ Key, Session = "", role }) => {
+    const name = names.get(Session) ?? Session;
+    return { role, line: role ? `${folderOf(Key)}, ${ROLES[role][0]}: ${name}` : `${Key}, held by ${name}` };
+  });
+}
+
+/** @param {Awaited<ReturnType<typeof describeLocks>>} locks */
+function countLocks(locks) {
+  const { lock, holder, waiter, unknown } = Object.groupBy(locks, ({ role }) => role ?? "lock");
+  const counts = [
+    lock && plural(lock.length, "held lock"),
+    holder && `${plural(holder.length, "holder")} of a semaphore`,
+    waiter && plural(waiter.length, "waiter"),
+    unknown && plural(unknown.length, "holder or waiter", "holders or waiters"),
+  ];
+  return counts.filter(Boolean).join(" and ");
 }
 
 /** @param {Page} page @param {string} folder */
@@ -348,17 +373,17 @@ async function openDeleteFolder(page, folder) {
   );
   const form = { typed: "" };
   openForm({
-    title: `Delete ${folder}?`,
+    title: `Delete ${visibleName(folder)}?`,
     submit: () => `Delete ${plural(count, "key")}`,
     isDestructive: true,
     isReady: () => form.typed.trim() === String(count),
     body: () => [
-      locks.size > 0 && [
+      locks.length > 0 && [
         notice(
           "warning",
-          `The folder has ${plural(locks.size, "held lock")}. Deleting a lock lets another process take it while its holder may still run. No undo gives it back.`,
+          `The folder has ${countLocks(locks)}. Deleting a lock lets another process take it while its holder may still run. No undo gives it back.`,
         ),
-        codeBlock([...locks.values()].join("\n")),
+        codeBlock(locks.map((lock) => lock.line).join("\n")),
       ],
       h(
         "p",
@@ -374,10 +399,10 @@ async function openDeleteFolder(page, folder) {
     ],
     async action() {
       const exported = await exportTree(page, folder);
-      const [shownCount, shownLocks] = [count, locks];
+      const [shownCount, shownLines] = [count, new Set(locks.map((lock) => lock.line))];
       [count, locks] = [exported.count, await describeLocks(page, exported.locked)];
       if (count !== shownCount) throw new Error(`The folder now has ${plural(count, "key")}. Nothing was deleted.`);
-      if ([...locks.keys()].some((key) => !shownLocks.has(key))) {
+      if (locks.some((lock) => !shownLines.has(lock.line))) {
         form.typed = "";
         throw new Error("A key has been locked meanwhile. Nothing was deleted.");
       }

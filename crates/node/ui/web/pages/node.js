@@ -3,6 +3,7 @@
  *
  * @import { CatalogNode } from "../lib/health.js"
  * @import { Page } from "../lib/page.js"
+ * @typedef {ReturnType<typeof toRow>} Row
  * @typedef {{ Vec: number[], Height: number, Adjustment: number }} Coordinate
  */
 
@@ -11,13 +12,13 @@ import { confirmAction, openMessage } from "../components/dialog.js";
 import { maintenanceButton } from "../components/maintenance.js";
 import { hidden } from "../components/sign-in.js";
 import { badge, checkDetails, factLine, reason, tags } from "../components/status.js";
-import { STATUS_COLUMN } from "../components/status-list.js";
+import { STATUS_COLUMN, statusList } from "../components/status-list.js";
 import { table } from "../components/table.js";
 import { toast } from "../components/toast.js";
 import { segment } from "../lib/api.js";
 import { h } from "../lib/dom.js";
-import { pairs, plural, shellQuote } from "../lib/format.js";
-import { checksOf, endpoint, isServer, isUnreachable, metaOf, rank, statusOf } from "../lib/health.js";
+import { pairs, plural, shellQuote, visibleName } from "../lib/format.js";
+import { checksOf, endpoint, isServer, isUnreachable, metaOf, statusOf } from "../lib/health.js";
 import { identity, listDatacenters } from "../lib/identity.js";
 import { requires } from "../lib/permissions.js";
 import { readHolders, sessionTable } from "./locks.js";
@@ -34,18 +35,29 @@ export function open(page) {
   let holders = [];
   /** @type {ReturnType<typeof nearest>} */
   let neighbours = [];
-  page.watch(
-    "internal/ui/nodes",
-    (nodes) => ([node] = nodes),
-    () => ({ node: name }),
-  );
+  /** @type {Row[]} */
+  let instances = [];
+  /** @type {Record<string, string>} */
+  let locality = {};
+  const receive = (/** @type {CatalogNode[]} */ [found]) => {
+    node = found;
+    instances = found?.Services.map((instance) => toRow(found, instance)) ?? [];
+  };
+  page.watch("internal/ui/nodes", receive, () => ({ node: name }));
   const loadSessions = async () => (holders = await readHolders(page, await page.get(`session/node/${segment(name)}`)));
   const loadNeighbours = async () => (neighbours = nearest(name, await page.get("coordinate/nodes")));
-  // Both are optional: coordinates can be disabled, and a path can't hold every name.
-  page.poll(() => Promise.allSettled([loadSessions(), loadNeighbours()]), DETAILS_INTERVAL_MS);
+  const loadLocality = async () => {
+    const [found] = await page.get("catalog/nodes", { filter: `Node == ${JSON.stringify(name)}` });
+    locality = found?.Locality ?? {};
+  };
+  // All are optional: coordinates can be disabled, and neither a path nor a filter can hold every name.
+  page.poll(() => Promise.allSettled([loadSessions()]));
+  page.poll(() => Promise.allSettled([loadNeighbours(), loadLocality()]), DETAILS_INTERVAL_MS);
+  const placeholder = "Search by service, address, tag or meta";
+  const list = statusList(page, { things: "services", placeholder }, serviceTable(page));
 
   return () => {
-    const title = [crumb("Nodes", page.href("nodes")), name];
+    const title = [crumb("Nodes", page.href("nodes")), visibleName(name)];
     if (!node)
       return [
         heading(title),
@@ -71,13 +83,14 @@ export function open(page) {
         { key: "checks", class: `card ${status}` },
         h("header", null, badge(status), addressButton(node.Address), isServer(node) && tags(["server"])),
         factLine({
+          Locality: pairs(locality),
           Meta: metaOf(node),
           Addresses: pairs(node.TaggedAddresses ?? {}).filter((pair) => !pair.endsWith(`=${node?.Address}`)),
         }),
         checks.map((check) => checkDetails(page, check)),
       ),
       h("h2", null, "Services"),
-      node.Services.length ? serviceTable(page, node) : h("p", "quiet", "No services registered"),
+      node.Services.length ? list(instances) : h("p", "quiet", "No services registered"),
       holders.length > 0 && [h("h2", null, "Sessions and locks"), sessionTable(page, holders)],
       neighbours.length > 0 && [
         h("h2", null, "Nearest nodes"),
@@ -101,13 +114,17 @@ export function open(page) {
   };
 }
 
-/** @param {Page} page @param {CatalogNode} node */
-function serviceTable(page, node) {
-  const rows = node.Services.map((instance) => {
-    const [worst] = checksOf(node, instance.ID);
-    return { ...instance, worst, status: statusOf(worst) };
-  }).sort((a, b) => rank(a.status) - rank(b.status));
-  /** @type {import("../components/table.js").Column<(typeof rows)[number]>[]} */
+/** @param {CatalogNode} node @param {import("../lib/health.js").Instance} instance */
+function toRow(node, instance) {
+  const [worst] = checksOf(node, instance.ID);
+  const address = endpoint(node, instance);
+  const searchText = [instance.Service, instance.ID, address, instance.Tags, metaOf(instance)].join(" ").toLowerCase();
+  return { ...instance, key: instance.ID, status: statusOf(worst), worst, address, searchText };
+}
+
+/** Returns the function that draws the instances. @param {Page} page */
+function serviceTable(page) {
+  /** @type {import("../components/table.js").Column<Row>[]} */
   const columns = [
     STATUS_COLUMN,
     {
@@ -117,11 +134,11 @@ function serviceTable(page, node) {
       slot: "name",
       cell: (row) => page.rowLink("services", row.Service),
     },
-    { title: "Address", width: "19%", slot: "aside", cell: (row) => addressButton(endpoint(node, row)) },
+    { title: "Address", width: "19%", slot: "aside", cell: (row) => addressButton(row.address) },
     { title: "Tags and meta", width: "22%", cell: (row) => [tags(row.Tags), tags(metaOf(row))] },
     { title: "Reason", slot: "detail", cell: (row) => reason(row.worst) },
   ];
-  return table({ label: "Services", rows, columns, key: (row) => row.ID });
+  return (/** @type {Row[]} */ rows) => table({ label: "Services", rows, columns, key: (row) => row.key });
 }
 
 /** Only an agent of the node's own datacenter can remove it. @param {Page} page @param {string} name */

@@ -22,7 +22,9 @@ import {
   healthyShare,
   isDown,
   isUnreachable,
+  SERVICE_HEALTH,
   STATUSES,
+  serviceStatus,
   statusOf,
   withMaintenance,
   withPlanned,
@@ -94,7 +96,7 @@ export function open(page) {
     return [
       heading(
         isCalm && !report.severities.length ? calmTitle : "Problems",
-        countFailing([...problems.map((problem) => problem.status), ...report.severities], "warnings"),
+        countFailing([...problems.map((problem) => problem.status), ...report.severities]),
       ),
       h(
         "div",
@@ -107,7 +109,12 @@ export function open(page) {
         ),
         summaryCard(page, "Nodes", "nodes", nodeSummary(page, health)),
         summaryCard(page, "Services", "services", serviceSummary(page, [...services.values()])),
-        summaryCard(page, "Backup", "backup", summarize(backup, backupSummary)),
+        summaryCard(
+          page,
+          "Backup",
+          "backup",
+          summarize(backup, (verdict) => backupSummary(page, verdict)),
+        ),
       ),
       capacity.view(),
       isOnTop && report.view(),
@@ -150,12 +157,12 @@ function summarize({ data, error }, describe) {
   return error ? ["Unknown", "The request failed"] : ["…", "Loading…"];
 }
 
-/** @param {Status[]} statuses @param {string} warnings the plural */
-function countFailing(statuses, warnings) {
+/** @param {Status[]} statuses */
+function countFailing(statuses) {
   const { critical, warning, maintenance } = Object.groupBy(statuses, (status) => status);
   return [
     critical && `${number(critical.length)} critical`,
-    warning && plural(warning.length, "warning", warnings),
+    warning && plural(warning.length, "warning"),
     maintenance && `${number(maintenance.length)} in maintenance`,
   ]
     .filter(Boolean)
@@ -185,18 +192,21 @@ function nodeSummary(page, { NodeCount, Checks }) {
 /** @param {Page} page @param {ServiceSummary[]} services @returns {Summary} */
 function serviceSummary(page, services) {
   if (!page.hasLeader) return [number(services.length), "Status unknown"];
-  const down = services.filter(isDown).length;
-  const failing = services.filter((it) => it.FailingCheck && !isDown(it)).map((it) => statusOf(it.FailingCheck));
-  const status = down ? "critical" : STATUSES.find((it) => failing.includes(it));
+  const groups = Object.groupBy(services, serviceStatus);
+  const status = STATUSES.find((candidate) => candidate !== "passing" && groups[candidate]);
+  const failing = [
+    groups.critical && `${number(groups.critical.length)} ${SERVICE_HEALTH.critical}`,
+    groups.warning && `${number(groups.warning.length)} ${SERVICE_HEALTH.warning}`,
+  ];
   // The line has one colour, so it names maintenance only while nothing fails.
-  const shown = failing.filter((it) => it !== "maintenance" || it === status);
-  const counts = [down && `${number(down)} down`, countFailing(shown, "warning")].filter(Boolean).join(", ");
+  const counts =
+    failing.filter(Boolean).join(", ") || (groups.maintenance && `${number(groups.maintenance.length)} in maintenance`);
   return [number(services.length), counts || (page.isFiltered ? "Others may be hidden" : "All passing"), status];
 }
 
-/** @param {import("../lib/backup.js").Verdict} verdict @returns {Summary} */
-function backupSummary({ State, Problems, Destinations }) {
-  const [status, label] = describeState(State);
+/** @param {Page} page @param {import("../lib/backup.js").Verdict} verdict @returns {Summary} */
+function backupSummary(page, { State, Problems, Destinations }) {
+  const [status, label] = describeState(State, page.hasLeader);
   const count = Problems.length + Destinations.flatMap((it) => it.Problems).length;
   const oldest = Destinations.map((it) => it.SnapshotTime).sort()[0];
   const detail = oldest ? `Last snapshot ${ago(oldest)}` : State === "none" ? "No backup" : "No snapshot yet";

@@ -61,19 +61,27 @@ export function open(page) {
 /** @param {Page} page */
 function openConsensus(page) {
   const keyrings = keyringSection(page);
+  const zones = page.pollResult(() => readZones(page));
   return pollTab(page, async () => {
     const peers = await readPeers(page);
     return () => [
       h("h2", null, "Raft peers ", h("small", null, describeQuorum(peers))),
-      peerTable(page, peers),
+      peerTable(page, peers, zones.data),
       h("h2", null, "Gossip encryption"),
       keyrings(),
     ];
   });
 }
 
-/** @param {Page} page @param {Peer[]} rows */
-function peerTable(page, rows) {
+/** Returns the zone of each server that has one, and that the token may read. @param {Page} page */
+async function readZones(page) {
+  /** @type {{ Node: { Node: string, Locality?: { Zone?: string } } }[]} */
+  const servers = await page.get("health/service/consul");
+  return new Map(servers.flatMap(({ Node }) => (Node.Locality?.Zone ? [[Node.Node, Node.Locality.Zone]] : [])));
+}
+
+/** @param {Page} page @param {Peer[]} rows @param {Map<string, string> | null} zones */
+function peerTable(page, rows, zones) {
   const remove = (/** @type {Peer} */ peer) =>
     confirmAction(
       "Remove peer",
@@ -83,7 +91,7 @@ function peerTable(page, rows) {
         toast(`Removed ${peer.Node}`);
       },
     );
-  const role = (/** @type {Peer} */ peer) => (peer.Voter ? "Voter" : "Non-voter");
+  const role = (/** @type {Peer} */ peer) => (peer.Voter ? "Voter" : "Standby");
   return table({
     label: "Raft peers",
     rows,
@@ -97,6 +105,7 @@ function peerTable(page, rows) {
       },
       { title: "Server", slot: "name", cell: (peer) => page.rowLink("nodes", peer.Node) },
       { title: "Address", slot: "detail", cell: (peer) => h("code", null, peer.Address) },
+      ...(zones?.size ? [{ title: "Zone", cell: (/** @type {Peer} */ peer) => zones.get(peer.Node) ?? "–" }] : []),
       {
         title: "Role",
         slot: "aside",

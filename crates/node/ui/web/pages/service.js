@@ -17,7 +17,7 @@ import { toast } from "../components/toast.js";
 import { addressesOf } from "../lib/addresses.js";
 import { segment } from "../lib/api.js";
 import { h } from "../lib/dom.js";
-import { number, pairs, plural } from "../lib/format.js";
+import { number, pairs, plural, visibleName } from "../lib/format.js";
 import { checksOf, endpoint, isOut, splitAtServices, statusOf, worstFirst } from "../lib/health.js";
 import { requires } from "../lib/permissions.js";
 import { difference } from "./history/difference.js";
@@ -68,10 +68,12 @@ export function open(page) {
   ];
   const list = statusList(page, { things: "instances", placeholder: "Search by node, address, tag or meta" }, draw);
   return () => [
-    heading([crumb("Services", page.href("services")), name], plural(all.length, "instance")),
+    heading([crumb("Services", page.href("services")), visibleName(name)], plural(all.length, "instance")),
     all.length > 0 &&
       all.every((row) => row.checks.some(isOut)) &&
-      notice(all.some((row) => row.status === "critical") ? "critical" : "info", "No instance is healthy."),
+      (all.some((row) => row.status === "critical")
+        ? notice("critical", "The service is down. No instance is healthy.")
+        : notice("info", "No instance is healthy.")),
     history.links("Instances"),
     history.view({ service: name }) ??
       (all.length

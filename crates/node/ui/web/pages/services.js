@@ -12,7 +12,7 @@ import { STATUS_COLUMN, statusList } from "../components/status-list.js";
 import { table } from "../components/table.js";
 import { ADDRESSES_INTERVAL_MS, mayBeAddress, readAddresses } from "../lib/addresses.js";
 import { abridge, plural } from "../lib/format.js";
-import { healthyShare, isDown, statusOf, withMaintenance } from "../lib/health.js";
+import { healthyShare, isDown, rank, SERVICE_HEALTH, serviceStatus, statusOf, withMaintenance } from "../lib/health.js";
 
 /** @param {import("../lib/page.js").Page} page */
 export function open(page) {
@@ -26,14 +26,15 @@ export function open(page) {
     all = services
       .map((service) => ({
         key: service.Name,
-        status: statusOf(service.FailingCheck),
+        status: serviceStatus(service),
+        label: SERVICE_HEALTH[serviceStatus(service)],
         isOutage: isDown(service),
         searchText: [service.Name, service.Tags, service.Nodes, addresses.get(service.Name)?.map((it) => it.address)]
           .join(" ")
           .toLowerCase(),
         service,
       }))
-      .sort((a, b) => +b.isOutage - +a.isOutage);
+      .sort((a, b) => rank(statusOf(a.service.FailingCheck)) - rank(statusOf(b.service.FailingCheck)));
   };
   page.watch("health/services?nodes", async (/** @type {ServiceSummary[]} */ data) => {
     const isFailing = data.some((service) => service.InstancesCritical);
@@ -65,7 +66,8 @@ export function open(page) {
     },
   ];
   const draw = (/** @type {Row[]} */ rows) => table({ label: "Services", rows, columns, key: (row) => row.key });
-  const list = statusList(page, { things: "services", placeholder: "Search by name, tag, node or address" }, draw);
+  const placeholder = "Search by name, tag, node or address";
+  const list = statusList(page, { things: "services", placeholder, statuses: SERVICE_HEALTH }, draw);
   return () => {
     const wanted = wantsAddresses;
     wantsAddresses = mayBeAddress(page.route.query.filter);

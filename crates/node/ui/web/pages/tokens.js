@@ -24,7 +24,7 @@ import { badge } from "../components/status.js";
 import { readSelf, tokenName } from "../lib/acl.js";
 import { currentToken, lacks, messageOf } from "../lib/api.js";
 import { h } from "../lib/dom.js";
-import { abridge, duration } from "../lib/format.js";
+import { abridge, apiDuration, duration } from "../lib/format.js";
 import { loadTokenName, setToken } from "../lib/identity.js";
 import { navigate } from "../lib/router.js";
 import {
@@ -140,7 +140,9 @@ async function edit(page, token) {
       !isNew && Rules && notice("warning", "These privileges replace the token's legacy rules for good."),
       privileges.view(),
       isNew && [
-        field("Expires after", form, "ttl", { placeholder: ExpirationTime ? "As the source token" : "Never, or 24h" }),
+        field("Expires after", form, "ttl", {
+          placeholder: ExpirationTime ? "As the source token" : "Never, or 12h, 7d",
+        }),
         checkbox(`Valid only in ${page.dc}`, form.Local, (isOn) => (form.Local = isOn)),
       ],
     ],
@@ -150,7 +152,7 @@ async function edit(page, token) {
     if (!isNew && Rules && !privilegeNames(privileges.value()).length) {
       throw new Error("Choose a policy, role or identity to replace the rules.");
     }
-    const lifetime = form.ttl ? { ExpirationTTL: form.ttl, ExpirationTime: null } : {};
+    const lifetime = form.ttl ? { ExpirationTTL: apiDuration(form.ttl), ExpirationTime: null } : {};
     return put({ ...form, ttl: undefined, Type: "", Rules: "", ...privileges.value(), ...lifetime }).finally(
       loadTokenName,
     );

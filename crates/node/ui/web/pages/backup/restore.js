@@ -2,9 +2,11 @@
  * A restore: preview, verified backup of the current state, restore, and undo.
  *
  * @import { Page } from "../../lib/page.js"
+ * @import { HistoryStatus } from "../backup.js"
  * @import { Changes, Consent, Findings, Part } from "./archive.js"
  * @typedef {{ file: File, part: Part, source: string, isRestored: boolean, isDownloaded: boolean,
- *   index: number }} Backup `index` is that of a restore whose replaced state the servers keep, or else 0
+ *   isUndone: boolean, index: number, isKept: boolean }} Backup `index` is that of the restore, or 0 if that is unknown.
+ *   `isKept` if the servers keep the replaced state too
  * @typedef {{ Index: number, Time: string, LaterWrites: number }} KeptRestore
  */
 
@@ -22,7 +24,7 @@ import { openForm } from "../../components/dialog.js";
 import { toast } from "../../components/toast.js";
 import { ApiError, currentToken, neededOption } from "../../lib/api.js";
 import { focus, h, redraw } from "../../lib/dom.js";
-import { number, plural, size } from "../../lib/format.js";
+import { number, plural, size, visibleName } from "../../lib/format.js";
 import { requires } from "../../lib/permissions.js";
 import { moment } from "../history/line.js";
 import { openUndoRestore } from "../history/revert.js";
@@ -58,8 +60,16 @@ function partLabel({ only = "", "kv-prefix": prefix }) {
  */
 const backups = new Map();
 
+/** Returns whether an undo would be impossible without this tab. @param {Backup} backup */
+const isOnlyCopy = (backup) => !backup.isDownloaded && !backup.isKept && !backup.isUndone;
+
 addEventListener("beforeunload", (event) => {
-  if ([...backups.values()].some((backup) => !backup.isDownloaded && !backup.index)) event.preventDefault();
+  if ([...backups.values()].some(isOnlyCopy)) event.preventDefault();
+});
+addEventListener("undo", (event) => {
+  const { dc, index } = /** @type {CustomEvent} */ (event).detail;
+  const backup = backups.get(dc);
+  if (backup && backup.index === index) backup.isUndone = true;
 });
 // A backup holds every secret of the cluster, so it belongs to the token that has saved it.
 addEventListener("tokenchange", () => backups.clear());
@@ -79,8 +89,7 @@ const downloadButton = (backup) => button("Download previous state", () => downl
 /** @param {Backup} [backup] */
 const replacementWarning = (backup) =>
   backup &&
-  !backup.isDownloaded &&
-  !backup.index &&
+  isOnlyCopy(backup) &&
   notice(
     "warning",
     h("span", null, `After this, you can no longer undo the restore of ${backup.source}.`),
@@ -173,7 +182,9 @@ export class Restore {
         source: part.only ? `${file.name} (${partLabel(part)})` : file.name,
         isRestored: false,
         isDownloaded: false,
+        isUndone: false,
         index: 0,
+        isKept: false,
       };
       const previewed = this.changes ?? [];
       this.changes = await compare(page, file, query);
@@ -188,7 +199,8 @@ export class Restore {
       redraw();
       const result = await restoreArchive(page, file, { ...query, "no-undo": this.noUndo ? "" : undefined });
       backup.isRestored = true;
-      if (result?.CanUndo && !part.only) backup.index = result.Index;
+      backup.index = result?.Index ?? 0;
+      backup.isKept = Boolean(result?.CanUndo) && !part.only;
       this.close();
     } catch (error) {
       [this.error, this.form.typed] = [error, ""];
@@ -292,31 +304,49 @@ export class Restore {
   }
 }
 
-/** Offers the undo of each restore whose replaced state the servers keep. @param {Page} page @param {KeptRestore[]} all */
-export function keptRestores(page, all) {
-  const others = all.filter(({ Index }) => Index !== backups.get(page.dc)?.index).sort((a, b) => b.Index - a.Index);
-  const line = (/** @type {KeptRestore} */ { Index, Time, LaterWrites }) =>
-    h(
+/**
+ * Says that a whole restore has followed the one with this index, or returns null. The servers record an undo as such
+ * a restore, so the two can't be told apart.
+ * @param {Page} page @param {HistoryStatus | null} history @param {number} index
+ */
+function laterRestore(page, history, index) {
+  if (!index || history?.Origin !== "restore" || history.TimelineIndex <= index) return null;
+  const link = h("a", { href: page.href("history", String(history.TimelineIndex)) }, `index ${history.TimelineIndex}`);
+  return ["was undone or replaced since. The present state is from ", link, "."];
+}
+
+/** Lists the restores whose replaced state the servers keep, and offers the undo of the last. @param {Page} page @param {HistoryStatus} history */
+export function keptRestores(page, history) {
+  const others = (history.Restores ?? [])
+    .filter(({ Index }) => Index !== backups.get(page.dc)?.index)
+    .sort((a, b) => b.Index - a.Index);
+  const line = (/** @type {KeptRestore} */ { Index, Time, LaterWrites }) => {
+    const fate = laterRestore(page, history, Index);
+    return h(
       "div",
       { key: Index, class: "line" },
       moment(Time),
       h("a", { href: page.href("history", String(Index)) }, `Index ${Index}`),
-      h("span", "quiet", `An undo discards ${plural(LaterWrites, "later write")}.`),
-      writeButton(page, "Undo…", () => openUndoRestore(page, Index), { class: "trailing", ...requires(page, "acl") }),
+      h("p", "quiet", fate ? ["It ", fate] : `An undo discards ${plural(LaterWrites, "later write")}.`),
+      !fate &&
+        writeButton(page, "Undo…", () => openUndoRestore(page, Index), { class: "trailing", ...requires(page, "acl") }),
     );
+  };
   return (
     others.length > 0 &&
     h("section", "card", h("header", null, h("h2", null, "Restores that can be undone")), others.map(line))
   );
 }
 
-/** @param {Page} page */
-export function undoNotice(page) {
+/** @param {Page} page @param {HistoryStatus | null} history */
+export function undoNotice(page, history) {
   const backup = backups.get(page.dc);
   if (!backup) return null;
-  const { file, part, source, isRestored, index } = backup;
+  const { file, part, source, isRestored, index, isKept } = backup;
+  const fate = backup.isUndone ? "was undone." : laterRestore(page, history, index);
+  if (fate) return notice("info", h("span", null, `The restore of ${source} `, fate), downloadButton(backup));
   const undo = async () => {
-    if (index) return openUndoRestore(page, index, () => backups.delete(page.dc));
+    if (isKept) return openUndoRestore(page, index);
     const agents = await readAgents(page);
     let changes = await compare(page, file, part);
     openForm({
@@ -330,7 +360,7 @@ export function undoNotice(page) {
         checkPreview(previewed, changes);
         // The restore may have brought another cluster's authority, which the previous state lacks.
         await restoreArchive(page, file, { ...part, foreign: "true" });
-        backups.delete(page.dc);
+        backup.isUndone = true;
         toast("Restore undone");
       },
     });
@@ -341,7 +371,7 @@ export function undoNotice(page) {
       "span",
       null,
       h("b", null, isRestored ? `Restored ${source}.` : `The restore of ${source} wasn't confirmed.`),
-      index
+      isKept
         ? ` The servers keep the previous state, at index ${index} of the history.`
         : " The previous state is kept until you change the token, reload or close this tab.",
     ),
@@ -402,7 +432,9 @@ function names(changes, fate) {
     const listed = changes[change].slice(0, NAMES_MAX);
     const unlisted = changes[`${change}Count`] - listed.length;
     return [
-      listed.map((name) => h("span", change.toLowerCase(), `${sign} ${name}`, fateNote(fate(name, action)), "\n")),
+      listed.map((name) =>
+        h("span", change.toLowerCase(), `${sign} ${visibleName(name)}`, fateNote(fate(name, action)), "\n"),
+      ),
       unlisted > 0 && h("span", "skipped", `${sign} and ${number(unlisted)} more\n`),
     ];
   });

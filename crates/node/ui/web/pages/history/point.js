@@ -18,11 +18,11 @@ export function openPoint(title, current, choose) {
     submit: "Show",
     body: () => [
       field("Time or index", form, "text"),
-      h("small", null, "A local time such as 09:14, an age such as -10m or -2h, or an index."),
+      h("small", null, "A local time such as 09:14, an age such as 10m or 7d, or an index."),
     ],
     action() {
       const point = parsePoint(form.text);
-      if (!point) throw new Error(`Write a time as ${localTime(Date.now())}, an age as -10m, or an index as 4711.`);
+      if (!point) throw new Error(`Write a time as ${localTime(Date.now())}, an age as 10m, or an index as 4711.`);
       choose(point);
     },
   });

@@ -21,6 +21,7 @@ import { refusalOf } from "../../lib/feed.js";
 import { abridge, number, plural } from "../../lib/format.js";
 import { describePoint, nameOf, nounsOf } from "../../lib/history.js";
 import { readKey } from "../../lib/kv.js";
+import { lockWarning } from "../../lib/semaphores.js";
 import { fateNote, fateOf, heldKeysNote, OWNERSHIP, readAgents } from "../backup/lasting.js";
 import { difference } from "./difference.js";
 import { explain } from "./refusal.js";
@@ -120,7 +121,8 @@ class DryRun {
 
   /** @param {{ Kind: string, Name: string }} object */
   label(object) {
-    return object.Kind === "kv" ? object.Name : `${nounsOf(object.Kind)[0]} ${nameOf(object, this.names)}`;
+    const name = nameOf(object, this.names);
+    return object.Kind === "kv" ? name : `${nounsOf(object.Kind)[0]} ${name}`;
   }
 
   /** A conflict has a checkbox for `force` of its own. */
@@ -174,6 +176,9 @@ class DryRun {
   }
 }
 
+/** Tells the page Backup, which may offer the undo of the same write. @param {Page} page @param {number} index */
+const announceUndo = ({ dc }, index) => dispatchEvent(new CustomEvent("undo", { detail: { dc, index } }));
+
 /** Reverses all changes of a record. @param {Page} page @param {number} index @param {Map<string, string>} names */
 export function openUndo(page, index, names, verb = "Undo") {
   const run = new DryRun(page, `history/undo/${index}`, {}, names);
@@ -187,11 +192,11 @@ export function openUndo(page, index, names, verb = "Undo") {
     ),
     run.conflict && conflictView(run, run.conflict),
   ];
-  run.open(`${verb} index ${index}?`, verb, intro, `Undid index ${index}`);
+  run.open(`${verb} index ${index}?`, verb, intro, `Undid index ${index}`, () => announceUndo(page, index));
 }
 
-/** Brings back the state before the restore of a whole snapshot. @param {Page} page @param {number} index @param {() => void} [after] */
-export async function openUndoRestore(page, index, after) {
+/** Brings back the state before the restore of a whole snapshot. @param {Page} page @param {number} index */
+export async function openUndoRestore(page, index) {
   const run = new DryRun(page, `history/undo/${index}`, {});
   run.agents = await readAgents(page);
   const intro = () => {
@@ -205,7 +210,9 @@ export async function openUndoRestore(page, index, after) {
       run.option("Don't keep the current state, so that this is final", "no-undo"),
     ];
   };
-  run.open(`Undo the restore at index ${index}?`, "Undo restore", intro, "Restore undone", after);
+  run.open(`Undo the restore at index ${index}?`, "Undo restore", intro, "Restore undone", () =>
+    announceUndo(page, index),
+  );
 }
 
 /** @param {DryRun} run @param {Refusal} conflict */
@@ -234,7 +241,7 @@ export async function openRevertKey(page, key, at, verb = "Revert") {
   const intro = () => [
     h("p", null, `The key returns to its state as of ${describePoint(String(at))}. No other key changes.`),
     values?.(),
-    Before?.Session && notice("warning", "The key is locked. A write can break the application that holds the lock."),
+    lockWarning(Before) && notice("warning", lockWarning(Before)),
   ];
   run.open(`${verb} ${key}?`, verb, intro, `Reverted ${key}`);
 }

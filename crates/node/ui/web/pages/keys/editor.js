@@ -2,11 +2,11 @@
 
 import { actions, button, notice, writeButton } from "../../components/controls.js";
 import { diffBlock } from "../../components/diff.js";
-import { clearUndo, offerUndo } from "../../components/toast.js";
+import { clearUndo, offerUndo, toast } from "../../components/toast.js";
 import { messageOf } from "../../lib/api.js";
 import { merge } from "../../lib/diff.js";
 import { focus, h } from "../../lib/dom.js";
-import { ConflictError } from "../../lib/kv.js";
+import { ConflictError, hasSameValue } from "../../lib/kv.js";
 import { decodeText, encodeText, fromBase64 } from "../../lib/value.js";
 import { storeDraft } from "./drafts.js";
 import { ValueInput } from "./input.js";
@@ -18,6 +18,8 @@ export class Editor {
   isReviewing = false;
   isSaving = false;
   error = "";
+  /** The text of the last save, which may have arrived although it has failed. @type {string | undefined} */
+  #sent;
 
   /** @param {import("./panel.js").KeyPanel} panel @param {Entry} base the version that the edit started from @param {string} [draft] */
   constructor(panel, base, draft) {
@@ -31,7 +33,7 @@ export class Editor {
   /** A new index with the same value, as after a change of flags or lock, is no conflict. */
   get hasConflict() {
     const { entry } = this.panel;
-    return !this.isSaving && (!entry || (entry.Value ?? "") !== (this.base.Value ?? ""));
+    return !this.isSaving && (!entry || !hasSameValue(entry, this.base));
   }
 
   /** @param {string} text */
@@ -51,6 +53,16 @@ export class Editor {
     offerUndo(`Discarded your changes to ${this.panel.name}`, async () => this.setText(this.text));
   }
 
+  /** Takes the user's own text, when it is read back, for no conflict. What was typed since stays in the editor. */
+  noticeStored() {
+    const { entry, decoded, name } = this.panel;
+    if (!entry || !this.hasConflict || (decoded !== this.text && decoded !== this.#sent)) return;
+    [this.base, this.original, this.error] = [entry, decoded, ""];
+    if (decoded === this.text) this.close();
+    else this.setText(this.text);
+    toast(`Your ${decoded === this.text ? "" : "earlier "}change to ${name} is stored`);
+  }
+
   /** Continues with a merged text on top of the current version. @param {Entry} current @param {string} merged */
   rebase(current, merged) {
     const editor = new Editor(this.panel, current);
@@ -64,7 +76,7 @@ export class Editor {
     const seen = panel.entry ?? { ...this.base, ModifyIndex: 0 };
     return panel.guardLock("Write to", async () => {
       clearUndo();
-      [this.isSaving, this.error] = [true, ""];
+      [this.isSaving, this.error, this.#sent] = [true, "", this.text];
       try {
         await panel.save(seen, encodeText(this.text));
         this.close();
@@ -75,6 +87,7 @@ export class Editor {
       } finally {
         this.isSaving = false;
       }
+      if (panel.editor === this) this.noticeStored();
     });
   }
 

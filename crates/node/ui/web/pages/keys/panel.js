@@ -22,16 +22,14 @@ import { diffBlock } from "../../components/diff.js";
 import { denied } from "../../components/sign-in.js";
 import { clearUndo, offerUndo } from "../../components/toast.js";
 import { h } from "../../lib/dom.js";
-import { ago, clock, size } from "../../lib/format.js";
+import { ago, clock, size, visibleName } from "../../lib/format.js";
 import { baseName, checkSize, deleteKey, folderOf, readKey, writeKey } from "../../lib/kv.js";
 import { requires } from "../../lib/permissions.js";
 import { navigate } from "../../lib/router.js";
-import { addRoles, ROLES } from "../../lib/semaphores.js";
+import { addRoles, lockWarning, ROLES } from "../../lib/semaphores.js";
 import { decodeText, fromBase64, HEX_BYTES_MAX, hexDump, lineEndings, toBase64 } from "../../lib/value.js";
 import { findDraft } from "./drafts.js";
 import { Editor } from "./editor.js";
-
-const LOCK_WARNING = "Writing to a locked key can break the application that holds the lock.";
 
 /** @param {ChangeTime} [change] */
 export function modifiedAt(change) {
@@ -45,7 +43,7 @@ export const valueBlock = (bytes, decoded) =>
   decoded === null ? codeBlock(hexDump(bytes), "hex") : codeBlock(decoded || h("i", "quiet", "Empty value"));
 
 /** The heading of the page names the folder of the list, so a key from a search has its whole path. @param {import("../../lib/page.js").Page} page @param {string} key */
-export const keyTitle = (page, key) => h("h2", { title: key }, page.route.query.in ? key : baseName(key));
+export const keyTitle = (page, key) => h("h2", { title: key }, visibleName(page.route.query.in ? key : baseName(key)));
 
 export class KeyPanel {
   /** Undefined while loading, null if the key doesn't exist. @type {Entry | null | undefined} */
@@ -68,7 +66,7 @@ export class KeyPanel {
   constructor(page, key) {
     this.page = page;
     this.key = key;
-    this.name = baseName(key);
+    this.name = visibleName(baseName(key));
   }
 
   async load() {
@@ -82,7 +80,9 @@ export class KeyPanel {
     await addRoles(page, Keys);
     this.role = Keys[0]?.role;
     this.modified = Keys[0]?.Modified;
-    if (writes === this.#writes) this.#show(entry);
+    if (writes !== this.#writes) return;
+    this.#show(entry);
+    this.editor?.noticeStored();
   }
 
   /** @param {Entry | null} entry */
@@ -109,7 +109,8 @@ export class KeyPanel {
 
   /** Runs a write, after a confirmation if the key is locked. @param {string} verb @param {() => Promise<void>} write */
   guardLock(verb, write) {
-    return this.entry?.Session ? confirmAction(`${verb} locked key`, LOCK_WARNING, write) : write();
+    const warning = lockWarning(this.entry);
+    return warning ? confirmAction(`${verb} locked key`, warning, write) : write();
   }
 
   /** @param {Entry} entry */
@@ -131,7 +132,7 @@ export class KeyPanel {
       body: () => [
         h("p", null, `${file.name} (${size(bytes.length)}) replaces the current value (${oldSize}).`),
         before !== null && after !== null ? diffBlock(before, after) : codeBlock(hexDump(bytes), "hex"),
-        entry.Session && notice("warning", LOCK_WARNING),
+        lockWarning(entry) && notice("warning", lockWarning(entry)),
       ],
       action: () => this.save(entry, bytes),
     });
@@ -144,7 +145,10 @@ export class KeyPanel {
   /** @param {import("../history/tab.js").HistoryTab} history */
   view(history) {
     const draft = !this.editor && findDraft(this.page.dc, this.key);
-    if (draft) this.editor = new Editor(this, draft.base, draft.text);
+    if (draft) {
+      this.editor = new Editor(this, draft.base, draft.text);
+      this.editor.noticeStored();
+    }
     const { page, entry, editor, holder } = this;
     return h(
       "section",
@@ -180,7 +184,7 @@ export class KeyPanel {
         button("Edit", edit, { class: "primary", hint: "e", ...access }),
         button("Copy", () => copy(decoded, `the value of ${name}`)),
       ],
-      button("Download", () => download(name, this.bytes)),
+      button("Download", () => download(baseName(this.key), this.bytes)),
       fileButton("Upload…", (file) => this.#upload(entry, file), access),
       writeButton(this.page, "Delete", () => this.guardLock("Delete", () => this.#delete(entry)), {
         class: "danger",

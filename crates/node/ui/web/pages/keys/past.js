@@ -2,7 +2,7 @@
  * The past of a folder: its keys and values at a point, and its deleted keys.
  *
  * @import { Change, HistoryRecord } from "../../lib/history.js"
- * @import { Entry, KeySummary } from "../../lib/kv.js"
+ * @import { Entry, Listing } from "../../lib/kv.js"
  * @import { Page } from "../../lib/page.js"
  * @typedef {{ path: string, isFolder: boolean, last: Change, count: number, earlier: number }} Row
  */
@@ -14,7 +14,7 @@ import { h } from "../../lib/dom.js";
 import { Feed, refusalOf } from "../../lib/feed.js";
 import { matcher, number, plural, size } from "../../lib/format.js";
 import { isFullRestore, keysOf } from "../../lib/history.js";
-import { baseName, childOf } from "../../lib/kv.js";
+import { baseName, childOf, withFoldersFirst } from "../../lib/kv.js";
 import { requires } from "../../lib/permissions.js";
 import { decodeText, fromBase64 } from "../../lib/value.js";
 import { author, moment } from "../history/line.js";
@@ -34,7 +34,7 @@ export function pastRefusal(page, error, choose) {
 
 /** The keys of a folder and the selected one, as of a point. */
 export class PastFolder {
-  /** Null while loading. @type {{ Total: number, Keys: KeySummary[] } | null} */
+  /** Null while loading. @type {Listing | null} */
   listing = null;
   /** @type {unknown} */
   error = null;
@@ -55,7 +55,8 @@ export class PastFolder {
     const listing = JSON.stringify(query);
     try {
       if (listing !== this.#loaded.listing) {
-        this.listing = (await page.read("internal/ui/keys", { ...query, at }, { signal })).data;
+        const { data } = await page.read("internal/ui/keys", { ...query, at }, { signal });
+        this.listing = await withFoldersFirst(page, data, { ...query, at }, signal);
         this.#loaded.listing = listing;
       }
       if (key && key !== this.#loaded.key) {

@@ -9,8 +9,9 @@
 
 import { actions, command, writeButton } from "../../components/controls.js";
 import { badge } from "../../components/status.js";
-import { hasStatus, messageOf, UNREACHABLE } from "../../lib/api.js";
+import { hasStatus, messageOf, plainError, UNREACHABLE } from "../../lib/api.js";
 import { h } from "../../lib/dom.js";
+import { requires } from "../../lib/permissions.js";
 import { moment } from "../history/line.js";
 
 /** Each report probes the servers and their disks, so a calm cluster is asked rarely. */
@@ -117,18 +118,22 @@ export class StatusReport {
       h(
         "div",
         null,
-        h("b", null, `${Check}: ${Message}`),
+        h("b", null, `${Check}: ${plainError(Message)}`),
         Details && h("pre", { tabindex: "0" }, Details.join("\n")),
         h("p", null, Remedy),
-        this.#lossActions(Remedy),
+        this.#actions(Remedy),
       ),
     );
   }
 
-  /** Returns the buttons for a large loss by a restore. @param {string} remedy */
-  #lossActions(remedy) {
-    if (!remedy.includes("consul status -acknowledge")) return null;
+  /** Returns the buttons for a recovery, and for a large loss by a restore. @param {string} remedy */
+  #actions(remedy) {
     const { page } = this;
+    if (remedy.includes("consul operator recover -acknowledge")) {
+      const acknowledge = () => page.write("operator/recovery/acknowledge");
+      return actions(writeButton(page, "Acknowledge", acknowledge, requires(page, "operator")));
+    }
+    if (!remedy.includes("consul status -acknowledge")) return null;
     const index = remedy.match(/history undo (\d+)$/)?.[1];
     return actions(
       index && h("a", { class: "button", href: page.href("history", index) }, "Show the restore"),
