@@ -37,7 +37,9 @@ pub(crate) struct Builder {
 impl Builder {
     /// Begins a segment in an empty file.
     pub(crate) fn new(file: Arc<dyn File>) -> Self {
-        let (names, is_suspect) = Default::default();
+        let (mut names, is_suspect) = (names::Table::default(), Arc::default());
+        let (mark, block) = names::AUTHORS_MARK;
+        names.add(&mark.into(), block);
         Self { output: Output::new(file, 0), summary: None, names, is_suspect, resumed_len: 0 }
     }
 
@@ -143,8 +145,12 @@ impl Builder {
         if self.names.is_full() { self.write_names() } else { Ok(()) }
     }
 
-    /// Adds a part whose frame ends at `end` to the summary.
+    /// Adds a part whose frame ends at `end` to the summary, and its author to the names.
     fn register(&mut self, part: &StoredPart, end: u64) {
+        if let Some(accessor) = part.accessor {
+            let block = self.next_block();
+            self.names.add(&names::of_author(accessor), block);
+        }
         let (span, time_ms) = (part.span(), part.id.time_ms);
         let summary = self.summary.get_or_insert_with(|| Summary {
             span,

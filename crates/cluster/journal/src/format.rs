@@ -90,7 +90,7 @@ pub(crate) struct StoredPart {
     timeline: Uuid,
     previous: RecordId,
     pub(crate) at_ms: u64,
-    accessor: Option<Uuid>,
+    pub(crate) accessor: Option<Uuid>,
     address: Text,
     operation: Text,
     pub(crate) offset: u32,

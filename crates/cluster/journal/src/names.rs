@@ -1,11 +1,12 @@
 //! The index of a segment: its sorted names, each with the blocks that have it.
 //!
 //! It is searched in the file, page by page, so the names of closed segments take no memory.
+//! The authors of records are listed like names. A row may have such a name too, which only makes a scan read its block.
 
 use std::collections::{BTreeSet, HashMap};
 use std::io;
 
-use model::{Index, Text};
+use model::{Index, Text, Uuid};
 use serde_bytes::Bytes;
 
 use crate::format::{self, Extent, Output, Tag};
@@ -18,6 +19,16 @@ const TABLE_BYTES_MAX: usize = 4 << 20;
 
 /// The memory of an entry, apart from its name and further blocks.
 const ENTRY_BYTES: usize = 192;
+
+/// A name and a block number that together say that an index has the authors. Those of 0.7.0 don't.
+///
+/// No block has that number, so a key with this name can't pass for the mark.
+pub(crate) const AUTHORS_MARK: (&[u8], u32) = (b"\0by", u32::MAX);
+
+/// Returns the name under which an index lists the records that a token has written.
+pub(crate) fn of_author(accessor: Uuid) -> Text {
+    Text::from([AUTHORS_MARK.0, &accessor.as_bytes()[..]].concat())
+}
 
 /// Names, each with the numbers of its blocks as little-endian `u32`.
 type Page<'a> = Vec<(&'a Bytes, &'a Bytes)>;

@@ -190,13 +190,17 @@ impl<'a> PieceScan<'a> {
         let numbers = file.segment.blocks_between(*after, self.before());
         let kinds = kinds(filter).iter().fold(0, |bits, kind| bits | kind_bit(*kind));
         let needs_index = !patterns.is_empty() && numbers.len() > 1;
+        let authored = if numbers.len() > 1 { self.search_author(&file) } else { None };
         let span = file.segment.span();
         let mut is_continuing = match order {
             Order::Ascending => Place::from(span.start) < *after,
             Order::Descending => self.selection.before < Place::from(span.end),
         };
         let (mut named, mut selected) = (None, self.selection.selected.load(Ordering::Relaxed));
-        let numbers = order.arrange(numbers).filter(move |it| blocks[*it].kinds & kinds != 0);
+        let numbers = order.arrange(numbers).filter(move |number| {
+            let has_author = authored.as_ref().is_none_or(|authored| authored.contains(number));
+            has_author && blocks[*number].kinds & kinds != 0
+        });
         let may_match = move |number: &usize| {
             let earlier = replace(&mut selected, self.selection.selected.load(Ordering::Relaxed));
             let reads_on = take(&mut is_continuing) || (named.is_none() && selected > earlier);
@@ -211,7 +215,21 @@ impl<'a> PieceScan<'a> {
 
     /// Returns the numbers of the blocks with a matching name; `None` if the segment has no usable index.
     fn search(&self, file: &SegmentFile<'a>) -> Option<BTreeSet<usize>> {
-        file.search(&self.selection.patterns, |bytes| self.count(bytes)).unwrap_or_else(|_| {
+        self.unless_damaged(file, file.search(&self.selection.patterns, |bytes| self.count(bytes)))
+    }
+
+    /// Like [`Self::search`], for the filter's author; also `None` if it names none.
+    fn search_author(&self, file: &SegmentFile<'a>) -> Option<BTreeSet<usize>> {
+        let accessor = self.selection.filter.accessor?;
+        self.unless_damaged(file, file.search_author(accessor, |bytes| self.count(bytes)))
+    }
+
+    fn unless_damaged(
+        &self,
+        file: &SegmentFile<'a>,
+        found: io::Result<Option<BTreeSet<usize>>>,
+    ) -> Option<BTreeSet<usize>> {
+        found.unwrap_or_else(|_| {
             // The records may be intact, and are read without the index.
             self.selection.reader.damaged(file.segment, 0, 0);
             None

@@ -7,13 +7,14 @@ use std::sync::{Arc, OnceLock};
 
 use consensus::Disk;
 use consensus::disk::File;
+use model::Uuid;
 use model::history::{RowChange, Slot};
 
 use crate::format::{
     self, Block, END_BYTES, Extent, MAGIC, StoredChange, StoredPart, StoredSlot, Summary, Tag,
     damaged,
 };
-use crate::names::Pattern;
+use crate::names::{self, Pattern};
 use crate::place::{Place, Span};
 
 /// An immutable version of a segment: whole records, of which none is missing.
@@ -132,6 +133,18 @@ impl<'a> SegmentFile<'a> {
         Ok((!lists.is_empty()).then_some(found))
     }
 
+    /// Like [`Self::search`], for the records that a token has written; `None` if the index has no authors.
+    pub(crate) fn search_author(
+        &self,
+        accessor: Uuid,
+        count: impl Fn(u64),
+    ) -> io::Result<Option<BTreeSet<usize>>> {
+        let (mark, marked_block) = names::AUTHORS_MARK;
+        let texts = [mark.into(), names::of_author(accessor)];
+        let found = self.search(&texts.map(|text| Pattern { text, is_prefix: false }), count)?;
+        Ok(found.filter(|blocks| blocks.contains(&(marked_block as usize))))
+    }
+
     /// Reads and verifies a block. It decodes the first part, the last one, and those whose bytes `is_wanted` accepts.
     pub(crate) fn block(
         &self,
@@ -187,5 +200,23 @@ impl Images<'_> {
         }
         count(extent.len);
         decode(&self.file.read(extent)?)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use consensus::MemoryDisk;
+
+    use super::*;
+
+    #[test]
+    fn an_index_without_authors_excludes_no_block() {
+        let disk = MemoryDisk::new();
+        let file = disk.create("recorded").unwrap();
+        file.write_at(0, include_bytes!("../../../../fuzz/corpus/journal/closed")).unwrap();
+        let segment = Segment::load(&*file).unwrap();
+        assert!(!segment.summary.names.is_empty());
+        let opened = SegmentFile { segment: &segment, file };
+        assert_eq!(opened.search_author(Uuid::from_u128(1), drop).unwrap(), None);
     }
 }

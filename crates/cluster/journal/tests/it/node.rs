@@ -31,6 +31,8 @@ pub(crate) struct Node {
     pub(crate) expected: Vec<Row>,
     /// The time of the last entry, by both clocks.
     pub(crate) now_ms: u64,
+    /// The token that writes the next entries.
+    pub(crate) accessor: Option<Uuid>,
 }
 
 impl Node {
@@ -40,7 +42,19 @@ impl Node {
         let (journal, writer) =
             Journal::start(Arc::new(storage.attach()), store.reader(), limits).await;
         let (log, checkpoint, expected) = Default::default();
-        Self { storage, journal, writer, store, limits, log, checkpoint, expected, now_ms: 1000 }
+        let (now_ms, accessor) = (1000, None);
+        Self {
+            storage,
+            journal,
+            writer,
+            store,
+            limits,
+            log,
+            checkpoint,
+            expected,
+            now_ms,
+            accessor,
+        }
     }
 
     /// Starts a server whose first entry enables history.
@@ -52,7 +66,8 @@ impl Node {
 
     pub(crate) fn apply(&mut self, command: Command) -> Index {
         self.now_ms += 10;
-        let stamp = Stamp { accessor: None, address: "10.0.0.1".into(), time_ms: self.now_ms };
+        let stamp =
+            Stamp { accessor: self.accessor, address: "10.0.0.1".into(), time_ms: self.now_ms };
         self.apply_entry(LogEntry { at_ms: self.now_ms, command, stamp: Some(stamp) })
     }
 

@@ -1,6 +1,7 @@
 //! Scans and lookups against a list of all changes.
 
 use journal::{Item, Limits, Order, Place, TimeError};
+use model::Uuid;
 use model::history::{ChangeFilter, Kind, MissingReason};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
@@ -120,6 +121,41 @@ fn a_name_is_found_among_many_without_reading_them(node: &Node) {
         assert_eq!(collect(&mut scan, Order::Descending).len(), versions, "{name}");
         assert!(scan.bytes_scanned() < 400 << 10, "{name}: {scan:?}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_author_is_found_without_reading_the_blocks_of_others() {
+    let mut node = Node::start(1, Limits { max_bytes: 2 << 20, ..SMALL }).await;
+    let [busy, rare, idle] = [1, 2, 3].map(Uuid::from_u128);
+    let mut of_rare = Vec::new();
+    for round in 0..6 {
+        node.accessor = Some(busy);
+        node.put_many(130);
+        node.accessor = Some(rare);
+        of_rare.push(node.put("rare", round.to_string()));
+        node.accessor = None;
+        node.put_many(130);
+        // The open segment is resumed, and must get its authors again.
+        if round == 2 {
+            node.checkpoint().await;
+            node.crash().await;
+        }
+    }
+    settle().await;
+    node.assert_complete();
+    let reader = node.reader();
+    let scan_of = |accessor: Uuid| {
+        let filter = ChangeFilter { accessor: Some(accessor), ..ChangeFilter::default() };
+        let mut scan = reader.scan(Place::START, Place::END, Order::Ascending, &filter);
+        let rows = collect(&mut scan, Order::Ascending);
+        (Vec::from_iter(rows.iter().map(|(id, ..)| id.index)), scan.bytes_scanned())
+    };
+    assert_eq!(scan_of(rare).0, of_rare);
+    assert_eq!(scan_of(busy).0.len(), 6 * 130);
+    // Only the open segment, of at most 256 KiB, has no index.
+    let (found, bytes) = scan_of(idle);
+    assert!(found.is_empty() && bytes < 400 << 10, "{bytes}");
+    assert!(node.coverage().bytes > 1500 << 10);
 }
 
 #[tokio::test(start_paused = true)]
