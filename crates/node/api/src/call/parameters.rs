@@ -14,13 +14,13 @@ const GENERAL: &str = "dc datacenter token pretty ns partition peer sameness-gro
 
 /// The parameters that are true without a value.
 const SWITCHES: &str = "recurse prune wan report replace-existing-checks reset-changed-checks \
-    keep-join-token revoke-join-token";
+    keep-join-token revoke-join-token large";
 
 /// The routes that delete or replace, with their own parameters. Those of history and snapshots check theirs themselves.
 const ROUTES: &[(&str, &str, &str)] = &[
     ("PUT", "/v1/kv/", "flags cas acquire release"),
     ("DELETE", "/v1/kv/", "recurse cas"),
-    ("PUT", "/v1/txn", ""),
+    ("PUT", "/v1/txn", "large"),
     ("ANY", "/v1/catalog/register", ""),
     ("ANY", "/v1/catalog/deregister", ""),
     ("PUT", "/v1/session/destroy/", ""),

@@ -27,6 +27,7 @@ pub(crate) fn txn(call: Call<'_>) -> Result<ResponseFuture, Response> {
     let options = call.write_options();
     let format = RowFormat { empty_is_null: true, ..call.row_format() };
     let output = Output { format, pretty: call.pretty() };
+    let is_large = call.query.is_on("large");
     let (api, cluster) = (call.api.clone(), call.read_cluster());
     Ok(ResponseFuture::new(async move {
         let body = collect(call.body, &api.config).await?;
@@ -35,6 +36,7 @@ pub(crate) fn txn(call: Call<'_>) -> Result<ResponseFuture, Response> {
         drop(body);
         let mut operations =
             operations.map_err(|error| bad_request(format!("Failed to parse body: {error}")))?;
+        operations.check_count(is_large)?;
         operations.check_sizes(length, &api.config)?;
         operations.validate_services();
         let is_write = operations.is_write();

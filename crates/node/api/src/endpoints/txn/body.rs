@@ -12,6 +12,11 @@ use crate::endpoints::catalog::fields::{refuse_unknown, skip_listed};
 use crate::error::too_large;
 use crate::json::{DecodeError, Reader};
 
+/// The most operations with `?large`, all of which must be `set`. Their work is bounded by the size of the body.
+///
+/// A commit costs the servers as much as dozens of keys, so an import with [`TXN_OPS_MAX`] keys in each is much slower.
+const LARGE_OPS_MAX: usize = 1024;
+
 /// The operations of a transaction. Those on keys alone keep the form that servers of every release understand.
 pub(super) enum Ops {
     Keys(Vec<KvOp>),
@@ -21,7 +26,7 @@ pub(super) enum Ops {
 /// The body of a transaction.
 #[derive(Default)]
 pub(super) struct TxnBody {
-    /// The operations, at most [`TXN_OPS_MAX`].
+    /// The operations, at most [`LARGE_OPS_MAX`].
     ops: Vec<TxnOp>,
     /// The number of all elements, including empty ones and those beyond the limit.
     count: usize,
@@ -39,7 +44,7 @@ impl TxnBody {
         let is_list = reader.list(|reader| {
             body.count += 1;
             // Empty operations are dropped, which changes the index of later ones.
-            if let Some(decoded) = read_op(reader)?.filter(|_| body.count <= TXN_OPS_MAX) {
+            if let Some(decoded) = read_op(reader)?.filter(|_| body.count <= LARGE_OPS_MAX) {
                 body.push(decoded);
             }
             Ok(())
@@ -88,18 +93,26 @@ impl TxnBody {
         Ok(keys.collect::<Option<_>>().map_or(Ops::Catalog(self.ops), Ops::Keys))
     }
 
+    /// Refuses a transaction with too many operations. `is_large` says whether the request has `?large`.
+    pub(super) fn check_count(&self, is_large: bool) -> Result<(), Response> {
+        let is_set = |op: &TxnOp| matches!(op, TxnOp::Kv(KvOp { verb: KvVerb::Set, .. }));
+        let limit =
+            if is_large && self.ops.iter().all(is_set) { LARGE_OPS_MAX } else { TXN_OPS_MAX };
+        if self.count > limit {
+            return Err(too_large(format!(
+                "Transaction contains too many operations ({} > {limit})",
+                self.count
+            )));
+        }
+        Ok(())
+    }
+
     /// Refuses a transaction that is too large. `length` is that of the whole body.
     pub(super) fn check_sizes(
         &self,
         length: usize,
         config: &crate::config::Config,
     ) -> Result<(), Response> {
-        if self.count > TXN_OPS_MAX {
-            return Err(too_large(format!(
-                "Transaction contains too many operations ({} > {TXN_OPS_MAX})",
-                self.count
-            )));
-        }
         let limit = config.value_bytes_max;
         let oversized = self.ops.iter().find_map(|op| match op {
             TxnOp::Kv(op) => (op.value.len() > limit).then_some((&op.key, op.value.len())),
