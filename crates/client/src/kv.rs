@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::path;
 use crate::request::ApiRequest;
-use crate::{Answer, Client, Error, QueryOptions, WriteOptions};
+use crate::{Answer, Client, Error, Meta, QueryOptions, Response, WriteOptions};
 
 /// A key with its value and metadata.
 ///
@@ -146,6 +146,30 @@ impl Client {
         Ok(Answer { value: value.unwrap_or_default(), meta })
     }
 
+    /// Like [`Client::kv_list`], for more keys than fit into memory. `take` gets the pieces of a JSON array of [`KvPair`]s.
+    ///
+    /// `take` must not wait for long, since an agent closes a response that isn't read.
+    ///
+    /// # Errors
+    /// If the request fails, or the response breaks off. The pieces are then incomplete.
+    pub async fn kv_list_json(
+        &self,
+        prefix: &str,
+        options: &QueryOptions,
+        mut take: impl FnMut(&[u8]),
+    ) -> Result<Meta, Error> {
+        let request = ApiRequest::new(Method::GET, key_path(prefix)?).parameter("recurse", "");
+        let Answer { value: found, meta } = self.kv_find(request, options).await?;
+        let Some(mut response) = found else {
+            take(b"[]");
+            return Ok(meta);
+        };
+        while let Some(piece) = self.chunk(&mut response).await? {
+            take(&piece);
+        }
+        Ok(meta)
+    }
+
     /// Returns the names of the keys with a prefix, each truncated after the first `separator` that follows the prefix.
     /// An empty separator returns the full names.
     ///
@@ -188,7 +212,7 @@ impl Client {
 
     /// Writes several values in one transaction, ignoring their conditions. Returns false if nothing was written.
     ///
-    /// Servers accept at most 64 values and 512 KiB at once.
+    /// Every agent accepts 64 values and 512 KiB at once. Since 0.8.0, those of this program accept 1,024 values.
     ///
     /// # Errors
     /// If the request fails, or the response is not the expected one.
@@ -208,8 +232,8 @@ impl Client {
         Ok(self.kv_txn(&operations, options).await?.is_none())
     }
 
-    /// Writes and deletes several keys in one transaction, if none of them has changed. Its limits are those of
-    /// [`Client::kv_put_all`].
+    /// Writes and deletes several keys in one transaction, if none of them has changed. Every agent accepts 64 changes
+    /// and 512 KiB at once.
     ///
     /// The inner error means that nothing was written. It has the position and the reason of each refused change.
     ///
@@ -245,10 +269,13 @@ impl Client {
     ) -> Result<Option<Bytes>, Error> {
         let body =
             serde_json::to_vec(operations).map_err(|error| Error::Decode(error.to_string()))?;
-        let request = ApiRequest::new(Method::PUT, "/v1/txn")
+        let mut request = ApiRequest::new(Method::PUT, "/v1/txn")
             .parameters(options.parameters())
             .token(&options.token)
             .body(body);
+        if operations.len() > model::TXN_OPS_MAX {
+            request = request.parameter("large", "");
+        }
         let response = self.send(request).await?;
         match response.status() {
             StatusCode::OK => self.bytes(response).await.map(|_| None),
@@ -294,11 +321,25 @@ impl Client {
         request: ApiRequest,
         options: &QueryOptions,
     ) -> Result<Answer<Option<T>>, Error> {
+        let Answer { value: found, meta } = self.kv_find(request, options).await?;
+        let value = match found {
+            Some(response) => Some(self.json(response).await?),
+            None => None,
+        };
+        Ok(Answer { value, meta })
+    }
+
+    /// Like [`Self::kv_read`], and leaves the body to the caller.
+    async fn kv_find(
+        &self,
+        request: ApiRequest,
+        options: &QueryOptions,
+    ) -> Result<Answer<Option<Response>>, Error> {
         let request = request.parameters(options.parameters()).token(&options.token);
         let response = self.send(request).await?;
         let meta = Self::meta(&response);
         let value = match response.status() {
-            StatusCode::OK => Some(self.json(response).await?),
+            StatusCode::OK => Some(response),
             StatusCode::NOT_FOUND => None,
             _ => return Err(self.unexpected(response).await),
         };

@@ -1,5 +1,6 @@
 //! The flag `-format`, and output as JSON.
 
+pub(crate) mod long_json;
 pub(crate) mod progress;
 pub(crate) mod secret_file;
 pub(crate) mod table;

@@ -5,9 +5,11 @@ pub(super) mod delete;
 pub(super) mod export;
 pub(super) mod get;
 pub(super) mod import;
+mod json_array;
 mod listing;
 pub(super) mod put;
 pub(super) mod revert;
+mod spool;
 pub(super) mod sync;
 #[cfg(test)]
 mod tests;

@@ -1,5 +1,7 @@
 //! `consul kv export`.
 
+use std::io::{BufWriter, Write as _};
+
 use anyhow::Result;
 use serde::Serialize;
 
@@ -9,7 +11,7 @@ use crate::flags::{Argument, Parsed, Syntax};
 use crate::http::{self, with_client};
 use crate::keys::{resolve_key, too_many};
 use crate::outcome::{Failure, Status};
-use crate::output::{self, output_error, pretty_json, print_chunked};
+use crate::output::{self, output_error, pretty_json};
 
 pub(crate) const EXPORT: Syntax = Syntax {
     name: "kv export",
@@ -20,6 +22,9 @@ pub(crate) const EXPORT: Syntax = Syntax {
     example: "consul kv export config/ > config.json",
     flags: &[PartialFlag::TABLE, output::ONLY_JSON, http::AGENT, http::DATACENTER, http::STALE],
 };
+
+/// The size of the buffer of the output.
+const WRITE_BYTES: usize = 64 << 10;
 
 /// An entry of `kv export`.
 #[derive(Debug, Serialize)]
@@ -35,24 +40,20 @@ pub(crate) fn export(parsed: &Parsed, console: &mut Console<'_>) -> Result<Statu
     }
     with_client(parsed, console, async |client, console| {
         let prefix = &resolve_key(client, parsed, true).await?;
-        let pairs = list_whole(client, prefix, parsed).await?;
-        let mut first = true;
-        let begun = if pairs.is_empty() { "[]\n" } else { "[" };
-        console.write(begun.as_bytes()).map_err(|error| output_error(&error))?;
-        print_chunked(console, pairs.iter(), |text, pair| {
-            text.extend_from_slice(if std::mem::take(&mut first) { b"\n\t" } else { b",\n\t" });
-            let exported = ExportedPair {
-                key: pair.key.clone(),
-                flags: pair.flags,
-                value: base64_simd::STANDARD.encode_to_string(&pair.value),
-            };
+        let listing = list_whole(client, prefix, parsed).await?;
+        let mut output = BufWriter::with_capacity(WRITE_BYTES, &mut *console.stdout);
+        let mut is_first = true;
+        listing.for_each(|pair| {
+            let lead = if std::mem::take(&mut is_first) { "[" } else { "," };
+            let value = base64_simd::STANDARD.encode_to_string(&pair.value);
+            let json =
+                pretty_json(&ExportedPair { key: pair.key, flags: pair.flags, value }, b"\t");
             // Indented by one level, as an element of the array.
-            let json = pretty_json(&exported, b"\t");
-            text.extend_from_slice(json.replace('\n', "\n\t").as_bytes());
+            let element = json.replace('\n', "\n\t");
+            write!(output, "{lead}\n\t{element}").map_err(|error| output_error(&error))
         })?;
-        if pairs.is_empty() {
-            return Ok(());
-        }
-        console.write(b"\n]\n").map_err(|error| output_error(&error))
+        let end = if is_first { "[]\n" } else { "\n]\n" };
+        let written = output.write_all(end.as_bytes()).and_then(|()| output.flush());
+        written.map_err(|error| output_error(&error))
     })
 }

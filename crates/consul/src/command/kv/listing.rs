@@ -3,6 +3,8 @@
 use anyhow::{Context as _, Result, bail};
 use client::{Client, KvPair};
 
+use super::json_array;
+use super::spool::{self, Spool};
 use crate::flags::{Parsed, flags};
 use crate::http;
 
@@ -14,15 +16,30 @@ flags! {
     }
 }
 
+/// The keys with a prefix at one index.
+///
+/// They are received before the first is used. A slow reader of an export would make the agent close its response.
+pub(super) struct Listing {
+    json: Spool,
+}
+
+impl Listing {
+    /// Calls `each` with the keys in their order, until it fails.
+    pub(super) fn for_each(&self, each: impl FnMut(KvPair) -> Result<()>) -> Result<()> {
+        match json_array::for_each(self.json.read_from(0), "a list of keys", each) {
+            Ok(outcome) => outcome,
+            Err(error) if error.is_io() => Err(spool::unreadable(&error.into())),
+            Err(error) => Err(client::Error::Decode(error.to_string())).context(http::QUERY_ERROR),
+        }
+    }
+}
+
 /// Returns the keys with a prefix. Without `-allow-partial`, it fails if the token may not read all of them.
-pub(super) async fn list_whole(
-    client: &Client,
-    prefix: &str,
-    parsed: &Parsed,
-) -> Result<Vec<KvPair>> {
-    let listed = client.kv_list(prefix, &http::query_options(parsed)).await;
-    let listed = listed.context(http::QUERY_ERROR)?;
-    if listed.meta.is_filtered && !PartialFlag::read(parsed).allow_partial {
+pub(super) async fn list_whole(client: &Client, prefix: &str, parsed: &Parsed) -> Result<Listing> {
+    let (options, mut json) = (http::query_options(parsed), Spool::default());
+    let meta = client.kv_list_json(prefix, &options, |piece| json.append(piece)).await;
+    let meta = meta.context(http::QUERY_ERROR)?;
+    if meta.is_filtered && !PartialFlag::read(parsed).allow_partial {
         let is_folder = prefix.is_empty() || prefix.ends_with('/');
         let slash = if is_folder { "" } else { "end the prefix with a slash if it is a folder, " };
         bail!(
@@ -30,5 +47,5 @@ pub(super) async fn list_whole(
              Grant read on all of them, {slash}or add -allow-partial."
         );
     }
-    Ok(listed.value)
+    Ok(Listing { json })
 }

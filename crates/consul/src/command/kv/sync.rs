@@ -3,6 +3,7 @@
 mod exclude;
 mod folder;
 mod plan;
+mod report;
 #[cfg(test)]
 mod tests;
 mod undo;
@@ -12,18 +13,17 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, bail};
 use client::{Client, KvCas, KvPut, PutCondition, WriteOptions};
-use serde::Serialize;
 use telemetry::escape;
 use wording::cause;
 
 use self::exclude::Excluded;
-use self::plan::{Action, Change, Plan, Skipped};
-use self::undo::{Undo, UndoSearch};
+use self::plan::{Plan, Skipped};
+use self::report::Report;
+use self::undo::UndoSearch;
 use super::batch;
 use super::listing::{self, PartialFlag};
 use crate::console::Console;
 use crate::flags::{Argument, Parsed, Syntax, flags};
-use crate::history::diff;
 use crate::outcome::{Failure, OK, Status};
 use crate::output::progress::ProgressMeter;
 use crate::{http, keys, output};
@@ -81,41 +81,46 @@ pub(crate) fn sync(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status,
     }
     let client = http::client(parsed, console)?.with_retry_timeout(RETRY_TIMEOUT);
     let status = http::block_on(async {
-        let mut stored = listing::list_whole(&client, &prefix, parsed).await?;
-        stored.retain(|pair| !excluded.has(&pair.key));
+        let stored = listing::list_whole(&client, &prefix, parsed).await?;
+        let plan = Plan::new(folder, &stored, &excluded, prune)?;
+        drop(stored);
         for (_, pattern) in exclude.iter().enumerate().filter(|(at, _)| !excluded.is_used(*at)) {
             console
                 .eprintln(format_args!("Warning: -exclude={pattern} matches no file and no key"));
         }
-        let plan = Plan::new(folder, stored, prune)?;
         for Skipped { key, reason } in &plan.skipped {
             console.eprintln(format_args!("Warning: skipped {}: {reason}", escape::field(key)));
         }
-        if dry_run || plan.changes.is_empty() {
-            Report::new(&plan, plan.changes.len(), dry_run, None).print(is_json, console);
-            return Ok(if plan.changes.is_empty() { OK } else { WOULD_CHANGE });
+        let total = plan.actions().count();
+        if dry_run || total == 0 {
+            Report { plan: &plan, done: total, dry_run, undo: None }.print(is_json, console)?;
+            return Ok(if total == 0 { OK } else { WOULD_CHANGE });
         }
         let mut search = UndoSearch::begin(&client, parsed).await;
-        let progress = ProgressMeter::of_keys("Writing", plan.changes.len(), console);
+        let progress = ProgressMeter::of_keys("Writing", total, console);
         let (options, mut count) = (http::write_options(parsed), Count::default());
+        let mut writes = plan.changes().map(|change| change.map(|change| change.write)).peekable();
+        let mut last_sent = Vec::new();
         let written = http::interruptible(async {
-            while count.done < plan.changes.len() {
-                let rest = &plan.changes[count.done..];
-                let batch = &rest[..batch::fitting(rest.iter().map(Change::size))];
-                write(&client, batch, &options, &mut count).await?;
-                progress.advance(batch.len());
-                search.note_transaction(&batch[0].write).await;
+            while count.done < total {
+                last_sent = batch::next(&mut writes, batch::COUNT, size)?;
+                write(&client, &last_sent, &options, &mut count).await?;
+                progress.advance(last_sent.len());
+                search.note_transaction(last_sent[0].clone()).await;
             }
             Ok(())
         })
         .await;
         drop(progress);
-        let undo = search.finish(&plan.changes, count).await;
+        let undo = search.finish(&last_sent, count).await;
         if let Some(warning) = &undo.warning {
             console.eprintln(format_args!("Warning: {warning}"));
         }
-        Report::new(&plan, count.done, false, Some(&undo)).print(is_json, console);
-        written.map(|()| OK).map_err(|error| stopped(error, count, plan.changes.len()))
+        let report =
+            Report { plan: &plan, done: count.done, dry_run, undo: undo.command.as_deref() };
+        let printed = report.print(is_json, console);
+        written.map_err(|error| stopped(error, count, total))?;
+        printed.map(|()| OK)
     })?;
     Ok(status)
 }
@@ -138,16 +143,20 @@ struct Count {
     unknown: usize,
 }
 
+/// Returns the bytes that a change takes in a transaction.
+fn size(change: &KvCas) -> usize {
+    change.key.len() + change.value.as_deref().map_or(0, <[u8]>::len)
+}
+
 /// Writes a batch, unless one of its keys has changed since it was read.
 async fn write(
     client: &Client,
-    batch: &[Change],
+    writes: &[KvCas],
     options: &WriteOptions,
     count: &mut Count,
 ) -> Result<()> {
-    count.unknown = batch.len();
-    let writes: Vec<KvCas> = batch.iter().map(|change| change.write.clone()).collect();
-    let result = if let [KvCas { key, index, flags, value: Some(value) }] = &writes[..] {
+    count.unknown = writes.len();
+    let result = if let [KvCas { key, index, flags, value: Some(value) }] = writes {
         // The largest values don't fit into the body of a transaction.
         let condition = PutCondition::Unchanged(*index);
         let put = KvPut { key: key.clone(), value: value.clone(), flags: *flags, condition };
@@ -155,13 +164,13 @@ async fn write(
         let written = client.kv_put(&put, options).await;
         written.map(|is_written| is_written.then_some(()).ok_or_else(stale))
     } else {
-        client.kv_cas_all(&writes, options).await
+        client.kv_cas_all(writes, options).await
     };
     if result.as_ref().err().is_none_or(client::Error::is_refusal) {
         count.unknown = 0;
     }
     let Err(refusals) = result? else {
-        count.done += batch.len();
+        count.done += writes.len();
         return Ok(());
     };
     let lines = refusals.iter().map(|(at, reason)| {
@@ -184,72 +193,4 @@ fn stopped(error: anyhow::Error, Count { done, unknown }: Count, total: usize) -
          {done} of {total} changes were written{perhaps}. -dry-run shows what differs now, and another sync writes it."
     );
     cause::reword(message, error)
-}
-
-/// The result of a sync: what it has written, or what a dry run would write.
-#[derive(Serialize)]
-#[serde(rename_all = "PascalCase")]
-struct Report<'a> {
-    dry_run: bool,
-    created: usize,
-    changed: usize,
-    deleted: usize,
-    unchanged: usize,
-    changes: Vec<ReportedChange<'a>>,
-    skipped: &'a [Skipped],
-    undo: Option<&'a str>,
-}
-
-#[derive(Serialize)]
-#[serde(rename_all = "PascalCase")]
-struct ReportedChange<'a> {
-    action: &'static str,
-    key: &'a str,
-    /// Only a dry run shows values.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    diff: Vec<String>,
-}
-
-impl<'a> Report<'a> {
-    /// Creates the report of the first `done` changes of a plan.
-    fn new(plan: &'a Plan, done: usize, dry_run: bool, undo: Option<&'a Undo>) -> Self {
-        let changes = &plan.changes[..done];
-        let count = |action| changes.iter().filter(|it| it.action() == action).count();
-        let reported = |change: &'a Change| {
-            let (before, after) = (change.before.as_deref(), change.write.value.as_deref());
-            let diff = if dry_run { diff::of_values(before, after) } else { Vec::new() };
-            ReportedChange { action: change.action().name(), key: &change.write.key, diff }
-        };
-        Self {
-            dry_run,
-            created: count(Action::Create),
-            changed: count(Action::Update),
-            deleted: count(Action::Delete),
-            unchanged: plan.unchanged,
-            changes: changes.iter().map(reported).collect(),
-            skipped: &plan.skipped,
-            undo: undo.and_then(|undo| undo.command.as_deref()),
-        }
-    }
-
-    fn print(&self, is_json: bool, console: &mut Console<'_>) {
-        if is_json {
-            output::print_json(console, self);
-            return;
-        }
-        for ReportedChange { action, key, diff } in &self.changes {
-            console.println(format_args!("{action} {}", escape::field(key)));
-            for line in diff {
-                console.println(format_args!("    {line}"));
-            }
-        }
-        let Self { created, changed, deleted, unchanged, .. } = self;
-        let lead = if self.dry_run { "Dry run: " } else { "" };
-        console.println(format_args!(
-            "{lead}{created} created, {changed} changed, {deleted} deleted, {unchanged} unchanged"
-        ));
-        if let Some(command) = self.undo {
-            console.println(format_args!("To undo: {command}"));
-        }
-    }
 }

@@ -1,9 +1,10 @@
 //! The commands of keys against a mock of an agent.
 
-use client::{KvPut, PutCondition};
-use serde_json::json;
+use std::time::Duration;
 
-use super::batch::batch_len;
+use serde_json::{Value, json};
+
+use super::batch::{self, Window};
 use crate::testing::mock_agent::{MockAgent, MockResponse, ReceivedRequest};
 use crate::testing::{Output, consul, on_terminal};
 
@@ -318,10 +319,10 @@ fn an_import_writes_in_order_and_stops_at_the_first_failure() {
 
 #[test]
 fn an_import_repeats_no_refusal_for_room_and_says_what_may_be_written() {
-    let entries = (0..130).map(|number| json!({"key": format!("k{number}"), "value": ""}));
+    let entries = (0..128).map(|number| json!({"key": format!("k{number}"), "value": ""}));
     let list = json!(Vec::from_iter(entries)).to_string();
     let stopped = "Error! Failed writing data for key k64: Unexpected response code: 507 (full)\n\
-                   64 of 130 keys were written before it";
+                   64 of 128 keys were written before it";
     for (status, requests, rest) in [
         (507, 2, "\n"),
         (500, 3, ", and perhaps the next 64 by a transaction whose outcome is unknown\n"),
@@ -341,15 +342,100 @@ fn an_import_repeats_no_refusal_for_room_and_says_what_may_be_written() {
 
 #[test]
 fn batches_stay_within_the_servers_limits() {
-    let put = |size: usize| KvPut {
-        key: "key".to_owned(),
-        value: vec![0; size].into(),
-        flags: 0,
-        condition: PutCondition::Always,
+    for (size, count, expected) in
+        [(1_usize, 100, 64), (100 << 10, 10, 2), (600 << 10, 10, 1), (1, 3, 3)]
+    {
+        let mut sizes = std::iter::repeat_n(size, count).map(anyhow::Ok).peekable();
+        let first = batch::next(&mut sizes, batch::COUNT, |size| *size).unwrap();
+        assert_eq!((first.len(), sizes.count()), (expected, count - expected), "{size}");
+    }
+}
+
+#[test]
+fn transactions_grow_while_they_are_quick_and_accepted() {
+    let (quick, slow) = (Some(Duration::from_millis(10)), Some(Duration::from_secs(1)));
+    let mut window = Window::default();
+    // `None` is a failure.
+    for (time, expected) in [
+        (quick, 128),
+        (slow, 64),
+        (quick, 128),
+        (quick, 256),
+        (quick, 512),
+        (quick, 1024),
+        (quick, 1024),
+        (None, 512),
+        (quick, 512),
+        (slow, 64),
+        (None, 64),
+        (quick, 64),
+    ] {
+        match time {
+            Some(time) => window.note_success(time),
+            None => window.note_failure(window.count()),
+        }
+        assert_eq!(window.count(), expected);
+    }
+}
+
+/// Returns the input of an import with this many keys, and their names.
+fn many_keys(count: usize) -> (String, Vec<String>) {
+    let keys = Vec::from_iter((0..count).map(|number| format!("{number:0100}")));
+    let entries = keys.iter().map(|key| json!({"key": key, "value": "YQ=="}));
+    (json!(Vec::from_iter(entries)).to_string(), keys)
+}
+
+#[test]
+fn an_import_finds_the_size_of_transaction_that_the_agent_takes() {
+    let (list, keys) = many_keys(900);
+    let operations = |request: &ReceivedRequest| -> Vec<Value> {
+        serde_json::from_slice(&request.body).unwrap()
     };
-    assert_eq!(batch_len(&vec![put(1); 100]), 64);
-    assert_eq!(batch_len(&vec![put(100 << 10); 10]), 2);
-    assert_eq!(batch_len(&vec![put(600 << 10); 10]), 1);
+    // HashiCorp's 0.7.1, this program's 0.7.0, and this one.
+    for (limit, refusal) in [(64, 413), (128, 400), (1024, 413)] {
+        let mock = MockAgent::tcp(move |request| {
+            let count = operations(request).len();
+            assert_eq!(request.line.ends_with("?large="), count > 128);
+            MockResponse::status(if count > limit { refusal } else { 200 }, "{}")
+        });
+        let printed = run(&mock, &["kv", "import", "-format=json", "-"], list.as_bytes());
+        assert_eq!(
+            printed.stdout,
+            format!("{:#}\n", json!({"Imported": keys})),
+            "{}",
+            printed.stderr
+        );
+        let (accepted, refused): (Vec<_>, Vec<_>) =
+            mock.requests().iter().map(operations).partition(|sent| sent.len() <= limit);
+        let written = accepted.iter().flatten().map(|set| set["KV"]["Key"].as_str().unwrap());
+        assert!(written.eq(keys.iter().map(String::as_str)) && refused.len() <= 2, "{limit}");
+    }
+}
+
+#[test]
+fn a_long_import_with_a_bad_end_writes_nothing() {
+    let mock = MockAgent::tcp(agent);
+    let (list, _) = many_keys(10_000);
+    let printed = run(&mock, &["kv", "import", "-"], list.trim_end_matches(']').as_bytes());
+    assert!(printed.error().contains("the data is truncated"), "{printed:?}");
+    assert_eq!(mock.request_lines(), [""; 0]);
+}
+
+#[test]
+fn an_import_warns_about_duplicate_keys_with_different_values() {
+    let list = r#"[{"key":"a","value":"YQ=="},{"key":"b","value":""},{"key":"b","value":""},{"key":"a","value":""}]"#;
+    let printed = run(&MockAgent::tcp(agent), &["kv", "import", list], b"");
+    assert_eq!(printed.stderr, "duplicate key \"a\" in entries 1 and 4: the last one wins\n");
+}
+
+#[test]
+fn an_export_whose_response_breaks_off_prints_nothing() {
+    let mock = MockAgent::tcp(|_| MockResponse {
+        truncate_to: Some(PAIRS.len() - 10),
+        ..MockResponse::ok(PAIRS)
+    });
+    let printed = run(&mock, &["kv", "export"], b"");
+    assert_eq!((printed.status, printed.stdout.as_str()), (1, ""));
 }
 
 #[test]

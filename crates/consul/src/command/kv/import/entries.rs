@@ -2,14 +2,16 @@
 //!
 //! Every entry is validated before the first is written, since other tools use similar formats.
 
-use std::collections::HashMap;
-use std::fmt;
+use std::io::{self, Read};
 
 use anyhow::{Context as _, Result, anyhow, bail};
-use client::{KvPut, PutCondition};
 use model::VALUE_MAX;
-use serde::de::{Deserializer as _, IgnoredAny, SeqAccess, Visitor};
 use serde_json::{Map, Value};
+use wire::text::TextError;
+
+use super::text::TextReader;
+use crate::command::kv::json_array;
+use crate::command::kv::spool::Entry;
 
 /// Start of Consul 0.7.1's error messages.
 const DECODE_ERROR: &str = "Cannot unmarshal data";
@@ -17,68 +19,41 @@ const DECODE_ERROR: &str = "Cannot unmarshal data";
 /// Maximum length of a key in a URL. Agents accept up to 64 KiB for the request line and all headers.
 const KEY_MAX: usize = 60 << 10;
 
-/// Decodes the JSON array.
+/// What the input has to be.
+const EXPECTED: &str =
+    r#"an array in the format of kv export: [{"key": "a", "flags": 0, "value": "base64"}]"#;
+
+/// Decodes the JSON array, and calls `each` with its entries. The input is valid only if this succeeds.
 ///
 /// # Errors
 /// The first invalid entry, with its number.
-pub(super) fn decode(bytes: &[u8]) -> Result<Vec<KvPut>> {
-    let text = wire::text::decode(bytes).map_err(|error| anyhow!("{DECODE_ERROR}: {error}"))?;
-    if text.trim().is_empty() {
-        bail!("Error! Empty DATA argument");
-    }
-    let mut json = serde_json::Deserializer::from_str(&text);
-    let list = json.deserialize_any(EntriesVisitor);
-    let list = list.and_then(|list| json.end().map(|()| list));
-    list.map_err(|error| {
-        let hint = if error.is_eof() { "; the data is truncated" } else { "" };
-        anyhow!("{DECODE_ERROR}: {}{hint}", wire::json::describe_error(&text, &error))
-    })?
+pub(super) fn decode(input: impl Read, mut each: impl FnMut(Entry)) -> Result<()> {
+    let (mut text, mut number) = (TextReader::new(input), 0);
+    let decoded = json_array::for_each(&mut text, EXPECTED, |json: Value| {
+        number += 1;
+        each(entry(json, number)?);
+        Ok(())
+    });
+    decoded.map_err(|error| describe(error, text.beginning()))?
 }
 
-/// Returns pairs of entries with the same key and different content, the earlier entry first.
-pub(super) fn conflicting_duplicates(puts: &[KvPut]) -> Vec<(usize, usize)> {
-    let mut seen = HashMap::with_capacity(puts.len());
-    let mut repeated = Vec::new();
-    for (index, put) in puts.iter().enumerate() {
-        if let Some(earlier) = seen.insert(put.key.as_str(), index) {
-            let before: &KvPut = &puts[earlier];
-            if (&before.value, before.flags) != (&put.value, put.flags) {
-                repeated.push((earlier, index));
-            }
-        }
+/// Returns the error for input that can't be read, or is no JSON array.
+fn describe(error: serde_json::Error, beginning: &str) -> anyhow::Error {
+    if error.is_io() {
+        return match io::Error::from(error).downcast::<TextError>() {
+            Ok(error) => anyhow!("{DECODE_ERROR}: {error}"),
+            Err(error) => anyhow!("Error! {error}"),
+        };
     }
-    repeated
-}
-
-/// Decodes one entry at a time, so that only one is in memory as JSON. Returns the error of the first invalid entry.
-struct EntriesVisitor;
-
-impl<'de> Visitor<'de> for EntriesVisitor {
-    type Value = Result<Vec<KvPut>>;
-
-    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(
-            r#"an array in the format of kv export: [{"key": "a", "flags": 0, "value": "base64"}]"#,
-        )
+    if error.is_eof() && beginning.trim().is_empty() {
+        return anyhow!("Error! Empty DATA argument");
     }
-
-    fn visit_seq<A: SeqAccess<'de>>(self, mut list: A) -> Result<Self::Value, A::Error> {
-        let mut puts = Vec::new();
-        while let Some(json) = list.next_element::<Value>()? {
-            match entry(json, puts.len() + 1) {
-                Ok(put) => puts.push(put),
-                Err(error) => {
-                    while list.next_element::<IgnoredAny>()?.is_some() {}
-                    return Ok(Err(error));
-                }
-            }
-        }
-        Ok(Ok(puts))
-    }
+    let hint = if error.is_eof() { "; the data is truncated" } else { "" };
+    anyhow!("{DECODE_ERROR}: {}{hint}", wire::json::describe_error(beginning, &error))
 }
 
 /// Decodes entry `number`, counted from 1.
-fn entry(json: Value, number: usize) -> Result<KvPut> {
+fn entry(json: Value, number: usize) -> Result<Entry> {
     let wrong = |reason: anyhow::Error| anyhow!("{DECODE_ERROR}: entry {number}: {reason}");
     let Value::Object(mut fields) = json else {
         return Err(wrong(anyhow!(
@@ -100,7 +75,7 @@ fn entry(json: Value, number: usize) -> Result<KvPut> {
         let size = value.len();
         return Err(wrong(anyhow!("value of {size} bytes exceeds the limit of {VALUE_MAX} bytes")));
     }
-    Ok(KvPut { key, value: value.into(), flags, condition: PutCondition::Always })
+    Ok(Entry { key, value: value.into(), flags, index: 0 })
 }
 
 fn key(fields: &mut Map<String, Value>) -> Result<String> {
@@ -143,8 +118,10 @@ fn content(fields: &mut Map<String, Value>) -> Result<(u64, String)> {
         // The HTTP API returns null for an empty value.
         Some(Value::Null) => Ok((flags, String::new())),
         Some(Value::String(mut text)) => {
-            // Many programs wrap base64 text.
-            text.retain(|c| !matches!(c, '\n' | '\r'));
+            // Many programs wrap base64 text. A search is much quicker than a removal that finds nothing.
+            if text.contains('\n') || text.contains('\r') {
+                text.retain(|c| !matches!(c, '\n' | '\r'));
+            }
             Ok((flags, text))
         }
         Some(other) => {
@@ -185,13 +162,19 @@ fn json_type(json: &Value) -> &'static str {
 mod tests {
     use super::*;
 
+    fn decode(bytes: &[u8]) -> Result<Vec<Entry>> {
+        let mut entries = Vec::new();
+        super::decode(bytes, |entry| entries.push(entry))?;
+        Ok(entries)
+    }
+
     #[test]
     fn decodes_exports_and_api_responses() {
-        let put = |key: &str, value: &'static str, flags| KvPut {
+        let put = |key: &str, value: &'static str, flags| Entry {
             key: key.to_owned(),
             value: value.into(),
             flags,
-            condition: PutCondition::Always,
+            index: 0,
         };
         let list = r#"[
             {"key": "a", "flags": 18446744073709551615, "value": "YQ=="},
@@ -264,6 +247,7 @@ mod tests {
             (r#"[{"key":"a","value":""},{"ke"#, "the data is truncated"),
             (r#"[{"key":"a","value":""}"#, "the data is truncated"),
             (r#"[{"key":"a","value":""}] x"#, "trailing characters"),
+            ("[\n  // none\n]", "at line 2 column 3: JSON has no comments"),
             (" \n", "Error! Empty DATA argument"),
             ("\u{feff}", "Error! Empty DATA argument"),
         ];
@@ -273,11 +257,5 @@ mod tests {
         }
         let reason = decode(b"[{\"key\":\"Z\xfcrich\",\"value\":\"\"}]").unwrap_err().to_string();
         assert!(reason.contains("not UTF-8 text: line 1 may be in Windows-1252"), "{reason}");
-    }
-
-    #[test]
-    fn finds_duplicate_keys_with_different_values() {
-        let list = br#"[{"key":"a","value":"YQ=="},{"key":"b","value":""},{"key":"b","value":""},{"key":"a","value":""}]"#;
-        assert_eq!(conflicting_duplicates(&decode(list).unwrap()), [(0, 3)]);
     }
 }

@@ -6,11 +6,11 @@ use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, anyhow, bail};
-use bytes::Bytes;
 use model::VALUE_MAX;
 use rustix::fs::{Mode, OFlags};
 
 use super::exclude::Excluded;
+use crate::command::kv::spool::{Entries, Entry, Position};
 
 /// The most files, folders and links. Links to folders can multiply their number.
 const ENTRIES_MAX: usize = 1_000_000;
@@ -31,9 +31,19 @@ const VOLUME_DATA: &str = "..data";
 /// The content of a folder, by key.
 #[derive(Debug, Default)]
 pub(super) struct Folder {
-    pub(super) files: BTreeMap<String, Bytes>,
+    /// The key of each file, and where its content is; sorted.
+    pub(super) files: Vec<(Box<str>, Position)>,
+    /// The contents, as the values of entries without keys.
+    pub(super) contents: Entries,
     /// The entries that were not read, with the reason.
     pub(super) skipped: BTreeMap<String, &'static str>,
+}
+
+impl Folder {
+    /// Returns the number of the file with this key. The error is the number of the next file.
+    pub(super) fn find(&self, key: &str) -> Result<usize, usize> {
+        self.files.binary_search_by(|(file, _)| str::cmp(file, key))
+    }
 }
 
 /// Reads the files below `dir`. The key of each is `prefix` followed by its path.
@@ -48,6 +58,7 @@ pub(super) fn read(dir: &Path, prefix: &str, excluded: &Excluded) -> Result<Fold
         found: Folder::default(),
     };
     walk.folder(&root, prefix)?;
+    walk.found.files.sort_unstable_by(|(one, _), (other, _)| one.cmp(other));
     Ok(walk.found)
 }
 
@@ -109,7 +120,9 @@ impl Walk<'_> {
                 bail!("{path:?} exceeds the limit of a value, {VALUE_MAX} bytes");
             }
             self.bytes += value.len();
-            self.found.files.insert(key, value.into());
+            let content =
+                self.found.contents.push(&Entry { value: value.into(), ..Entry::default() });
+            self.found.files.push((key.as_str().into(), content));
         } else {
             self.found.skipped.insert(key, "it is no regular file");
         }
@@ -143,7 +156,6 @@ fn read_file(path: &Path) -> io::Result<Vec<u8>> {
     let file = File::from(rustix::fs::open(path, flags, Mode::empty())?);
     let mut value = Vec::new();
     file.take(VALUE_MAX as u64 + 1).read_to_end(&mut value)?;
-    value.shrink_to_fit();
     Ok(value)
 }
 

@@ -1,23 +1,35 @@
 //! Decides which keys a sync writes and deletes.
 
-use std::collections::BTreeMap;
-use std::ops::Bound;
-
 use anyhow::{Result, bail};
 use bytes::Bytes;
 use client::{KvCas, KvPair, SEMAPHORE_FLAGS};
 use serde::Serialize;
 
+use super::exclude::Excluded;
 use super::folder::Folder;
+use crate::command::kv::listing::Listing;
+use crate::command::kv::spool::{Entries, Entry, Position};
 
-/// The differences between a folder and the stored keys.
+/// The differences between a folder and the stored keys. Only the names of the files are in memory.
 #[derive(Debug)]
 pub(super) struct Plan {
-    /// Writes come before deletions, so that a sync that stops never loses the value of a renamed file.
-    pub(super) changes: Vec<Change>,
-    /// The number of files whose keys have their content.
-    pub(super) unchanged: usize,
+    folder: Folder,
+    /// What the key of each file has, in the order of the files.
+    stored: Vec<Stored>,
+    /// The stored keys that differ from their files.
+    replaced: Entries,
+    /// The stored keys that are deleted.
+    deleted: Entries,
     pub(super) skipped: Vec<Skipped>,
+}
+
+/// What the key of a file has.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Stored {
+    Nothing,
+    Same,
+    /// The value at this position of [`Plan::replaced`].
+    Other(Position),
 }
 
 /// The change of one key.
@@ -44,39 +56,100 @@ pub(super) enum Action {
 }
 
 impl Plan {
-    /// Compares the files with all keys below their prefix.
+    /// Compares the files with all keys below their prefix that aren't excluded.
     ///
     /// # Errors
     /// If a file differs from a key that belongs to a session.
-    pub(super) fn new(folder: Folder, stored: Vec<KvPair>, prunes: bool) -> Result<Self> {
-        let mut stored: BTreeMap<_, _> =
-            stored.into_iter().map(|it| (it.key.clone(), it)).collect();
-        let (mut changes, mut unchanged, mut skipped) = (Vec::new(), 0, Vec::new());
-        for (key, value) in &folder.files {
-            match stored.remove(key) {
-                Some(pair) if pair.value == *value => unchanged += 1,
-                Some(pair) if belongs_to_session(&pair) => {
-                    bail!("Error! Nothing was written: {key:?} differs, and belongs to a lock")
-                }
-                pair => changes.push(Change::new(key.clone(), pair, Some(value.clone()))),
+    pub(super) fn new(
+        folder: Folder,
+        listing: &Listing,
+        excluded: &Excluded,
+        prunes: bool,
+    ) -> Result<Self> {
+        let stored = vec![Stored::Nothing; folder.files.len()];
+        let (replaced, deleted) = (Entries::default(), Entries::default());
+        let mut plan = Self { folder, stored, replaced, deleted, skipped: Vec::new() };
+        listing.for_each(|pair| {
+            if excluded.has(&pair.key) {
+                return Ok(());
             }
-        }
-        for (key, pair) in stored {
-            if !prunes || is_unread(&folder, &key) || marks_folder(&folder, &pair) {
-                continue;
+            match plan.folder.find(&pair.key) {
+                Ok(file) => plan.compare(file, pair)?,
+                Err(_) if prunes => plan.prune(pair),
+                Err(_) => {}
             }
-            if belongs_to_session(&pair) {
-                skipped.push(Skipped { key, reason: "it belongs to a lock" });
-            } else if key.contains(char::REPLACEMENT_CHARACTER) {
-                // JSON has replaced bytes of the name, so a deletion would miss the key and still succeed.
-                skipped.push(Skipped { key, reason: "its name may not be UTF-8" });
-            } else {
-                changes.push(Change::new(key, Some(pair), None));
-            }
-        }
-        skipped.extend(folder.skipped.into_iter().map(|(key, reason)| Skipped { key, reason }));
-        Ok(Self { changes, unchanged, skipped })
+            Ok(())
+        })?;
+        let unread = std::mem::take(&mut plan.folder.skipped);
+        plan.skipped.extend(unread.into_iter().map(|(key, reason)| Skipped { key, reason }));
+        Ok(plan)
     }
+
+    /// Compares a key with the file that has this number.
+    fn compare(&mut self, file: usize, pair: KvPair) -> Result<()> {
+        let (key, content) = &self.folder.files[file];
+        if self.folder.contents.get(*content)?.value == pair.value {
+            self.stored[file] = Stored::Same;
+        } else if belongs_to_session(&pair) {
+            bail!("Error! Nothing was written: {key:?} differs, and belongs to a lock");
+        } else {
+            self.stored[file] = Stored::Other(self.replaced.push(&to_entry(pair)));
+        }
+        Ok(())
+    }
+
+    /// Decides about a key that has no file.
+    fn prune(&mut self, pair: KvPair) {
+        if is_unread(&self.folder, &pair.key) || marks_folder(&self.folder, &pair) {
+            return;
+        }
+        if belongs_to_session(&pair) {
+            self.skipped.push(Skipped { key: pair.key, reason: "it belongs to a lock" });
+        } else if pair.key.contains(char::REPLACEMENT_CHARACTER) {
+            // JSON has replaced bytes of the name, so a deletion would miss the key and still succeed.
+            self.skipped.push(Skipped { key: pair.key, reason: "its name may not be UTF-8" });
+        } else {
+            self.deleted.push(&to_entry(pair));
+        }
+    }
+
+    /// Returns the number of files whose keys have their content.
+    pub(super) fn unchanged(&self) -> usize {
+        self.stored.iter().filter(|stored| **stored == Stored::Same).count()
+    }
+
+    /// Returns the actions of [`Self::changes`], without reading them.
+    pub(super) fn actions(&self) -> impl Iterator<Item = Action> {
+        let writes = self.stored.iter().filter_map(|stored| match stored {
+            Stored::Nothing => Some(Action::Create),
+            Stored::Same => None,
+            Stored::Other(_) => Some(Action::Update),
+        });
+        writes.chain(std::iter::repeat_n(Action::Delete, self.deleted.len()))
+    }
+
+    /// Returns the changes. Writes come before deletions, so that a sync that stops never loses the value of a renamed file.
+    pub(super) fn changes(&self) -> impl Iterator<Item = Result<Change>> {
+        let writes = (0..self.stored.len()).filter_map(|file| self.write_of(file).transpose());
+        let deletion = |entry: Entry| Change::new(entry.key.clone(), Some(entry), None);
+        writes.chain(self.deleted.iter().map(move |entry| entry.map(deletion)))
+    }
+
+    /// Returns the change for the file that has this number, if it needs one.
+    fn write_of(&self, file: usize) -> Result<Option<Change>> {
+        let stored = match self.stored[file] {
+            Stored::Nothing => None,
+            Stored::Same => return Ok(None),
+            Stored::Other(position) => Some(self.replaced.get(position)?),
+        };
+        let (key, content) = &self.folder.files[file];
+        let value = self.folder.contents.get(*content)?.value;
+        Ok(Some(Change::new(String::from(&**key), stored, Some(value))))
+    }
+}
+
+fn to_entry(KvPair { key, value, flags, modify_index, .. }: KvPair) -> Entry {
+    Entry { key, value, flags, index: modify_index }
 }
 
 fn belongs_to_session(pair: &KvPair) -> bool {
@@ -91,16 +164,16 @@ fn is_unread(folder: &Folder, key: &str) -> bool {
 
 /// Returns whether the key stands for a folder that has files, like the empty keys that the console creates.
 fn marks_folder(folder: &Folder, KvPair { key, value, .. }: &KvPair) -> bool {
-    let mut later = folder.files.range::<str, _>((Bound::Excluded(key.as_str()), Bound::Unbounded));
+    let (Ok(next) | Err(next)) = folder.find(key);
     key.ends_with('/')
         && value.is_empty()
-        && later.next().is_some_and(|(it, _)| it.starts_with(key))
+        && folder.files.get(next).is_some_and(|(file, _)| file.starts_with(key.as_str()))
 }
 
 impl Change {
     /// Creates the change that replaces `stored`, and keeps its flags.
-    fn new(key: String, stored: Option<KvPair>, value: Option<Bytes>) -> Self {
-        let (index, flags) = stored.as_ref().map_or((0, 0), |it| (it.modify_index, it.flags));
+    fn new(key: String, stored: Option<Entry>, value: Option<Bytes>) -> Self {
+        let (index, flags) = stored.as_ref().map_or((0, 0), |it| (it.index, it.flags));
         Self { write: KvCas { key, index, flags, value }, before: stored.map(|it| it.value) }
     }
 
@@ -110,11 +183,6 @@ impl Change {
             (None, Some(_)) => Action::Create,
             (Some(_), Some(_)) => Action::Update,
         }
-    }
-
-    /// Returns the bytes that it takes in a transaction.
-    pub(super) fn size(&self) -> usize {
-        self.write.key.len() + self.write.value.as_ref().map_or(0, Bytes::len)
     }
 }
 

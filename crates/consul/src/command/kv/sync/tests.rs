@@ -175,7 +175,8 @@ fn a_volume_of_kubernetes_gives_the_files_that_it_shows() {
     symlink("..2031_05_04.1", dir.path().join("map/..data")).unwrap();
     symlink("..data/db", dir.path().join("map/db")).unwrap();
     let found = folder::read(dir.path(), "app/", &Excluded::default()).unwrap();
-    assert_eq!(Vec::from_iter(found.files.keys()), ["app/..plain", "app/map/db/password"]);
+    let keys = Vec::from_iter(found.files.iter().map(|(key, _)| &**key));
+    assert_eq!(keys, ["app/..plain", "app/map/db/password"]);
     assert!(found.skipped.is_empty());
 }
 

@@ -9,7 +9,7 @@ use client::history::{
 };
 use client::{Client, KvCas};
 
-use super::{Count, plan};
+use super::Count;
 use crate::flags::Parsed;
 use crate::history::explain;
 use crate::http::{self, AgentFlags};
@@ -30,9 +30,9 @@ pub(super) struct Undo {
 pub(super) struct UndoSearch<'a> {
     client: &'a Client,
     parsed: &'a Parsed,
-    /// The first write of each transaction that was applied.
-    firsts: Vec<&'a KvCas>,
-    /// The indexes of those that were found in history.
+    /// The first write of a transaction that was applied, until it has been searched for.
+    unlocated: Option<KvCas>,
+    /// The indexes of the transactions that were found in history.
     indexes: Vec<u64>,
     /// Where the search for the next one begins, or why it has ended.
     after: Result<Position>,
@@ -49,17 +49,17 @@ impl<'a> UndoSearch<'a> {
         };
         let page = ask(client.history_changes(&request, &http::query_options(parsed))).await;
         let after = page.and_then(accepted).map(|page| Position::Cursor(page.cursor));
-        Self { client, parsed, firsts: Vec::new(), indexes: Vec::new(), after }
+        Self { client, parsed, unlocated: None, indexes: Vec::new(), after }
     }
 
     /// Notes a transaction that was applied. It is looked up at once, since the agent may be gone later.
-    pub(super) async fn note_transaction(&mut self, first: &'a KvCas) {
-        self.firsts.push(first);
+    pub(super) async fn note_transaction(&mut self, first: KvCas) {
+        self.unlocated = Some(first);
         self.locate().await;
     }
 
     async fn locate(&mut self) {
-        while let (Ok(after), Some(write)) = (&self.after, self.firsts.get(self.indexes.len())) {
+        if let (Ok(after), Some(write)) = (&self.after, &self.unlocated) {
             let found = self.index_of(write, *after).await.and_then(|index| {
                 index.with_context(|| {
                     format!("history has no record of {:?}; it may be excluded", write.key)
@@ -68,6 +68,7 @@ impl<'a> UndoSearch<'a> {
             self.indexes.extend(found.as_ref().ok());
             self.after = found.map(|index| Position::Point(Point::Index(index)));
         }
+        self.unlocated = None;
     }
 
     /// Returns the index of a write, which the response to a deletion lacks. If it was applied, its condition has made it
@@ -90,13 +91,13 @@ impl<'a> UndoSearch<'a> {
         Ok(next.filter(has_value).map(|it| it.index))
     }
 
-    /// Returns the command for those of the planned changes that were written.
-    pub(super) async fn finish(mut self, changes: &[plan::Change], count: Count) -> Undo {
+    /// Returns the command for those of the planned changes that were written. `last_sent` is the last transaction.
+    pub(super) async fn finish(mut self, last_sent: &[KvCas], count: Count) -> Undo {
         // A signal may have cancelled the last attempt.
         self.locate().await;
         let (mut written, mut warnings) = (count.done, Vec::new());
         if let (Ok(after), 1..) = (&self.after, count.unknown) {
-            if let Ok(Some(index)) = self.index_of(&changes[count.done].write, *after).await {
+            if let Ok(Some(index)) = self.index_of(&last_sent[0], *after).await {
                 self.indexes.push(index);
                 written += count.unknown;
             } else {

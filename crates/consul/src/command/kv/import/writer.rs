@@ -1,0 +1,137 @@
+//! Writes the keys of an import in their order: each transaction is sent after the one before it is applied.
+
+use std::time::{Duration, Instant};
+
+use anyhow::{Result, anyhow};
+use client::{Client, KvPut, PutCondition, WriteOptions};
+
+use crate::command::kv::batch::{self, Window, is_canonical};
+use crate::command::kv::spool::{Entries, Entry};
+use crate::console::Console;
+use crate::flags::Parsed;
+use crate::output::progress::ProgressMeter;
+use crate::{http, output};
+
+/// Under a small budget, one transaction is paid for over minutes.
+const RETRY_TIMEOUT: Duration = Duration::from_secs(600);
+
+/// Writes all keys, up to the first that fails. Unless the result is JSON, it prints each once it is written.
+pub(super) async fn write_all(
+    entries: &Entries,
+    client: &Client,
+    parsed: &Parsed,
+    console: &mut Console<'_>,
+) -> Result<()> {
+    let mut writer = Writer {
+        client: client.clone().with_retry_timeout(RETRY_TIMEOUT),
+        options: http::write_options(parsed),
+        window: Window::default(),
+        written: 0,
+        total: entries.len(),
+        prints_keys: !output::json_is_chosen(parsed),
+        progress: ProgressMeter::of_keys("Importing", entries.len(), console),
+    };
+    let to_put = |Entry { key, value, flags, .. }: Entry| KvPut {
+        key,
+        value,
+        flags,
+        condition: PutCondition::Always,
+    };
+    let mut puts = entries.iter().map(|entry| entry.map(to_put)).peekable();
+    while writer.written < writer.total {
+        let count = writer.window.count();
+        let next = batch::next(&mut puts, count, |put| put.key.len() + put.value.len())?;
+        writer.write(&next, console).await?;
+    }
+    Ok(())
+}
+
+struct Writer {
+    client: Client,
+    options: WriteOptions,
+    window: Window,
+    /// The number of keys that the servers have confirmed.
+    written: usize,
+    total: usize,
+    prints_keys: bool,
+    progress: ProgressMeter,
+}
+
+impl Writer {
+    /// Writes keys in one transaction. If that fails, it tries smaller ones, and then single keys to find the one at fault.
+    async fn write(&mut self, mut rest: &[KvPut], console: &mut Console<'_>) -> Result<()> {
+        while rest.len() > 1 {
+            let (puts, after) = rest.split_at(rest.len().min(self.window.count()));
+            let started = Instant::now();
+            let outcome = self.client.kv_put_all(puts, &self.options).await;
+            match outcome {
+                Ok(true) => {
+                    self.window.note_success(started.elapsed());
+                    self.note_written(puts, console);
+                }
+                Err(full) if full.is_full() => return Err(self.stopped(full.into(), &puts[0], 0)),
+                failed => {
+                    self.window.note_failure(puts.len());
+                    let is_unknown = failed.is_err_and(|error| !error.is_refusal());
+                    if !is_unknown && puts.len() > self.window.count() {
+                        continue;
+                    }
+                    self.write_singly(puts, is_unknown, console).await?;
+                }
+            }
+            rest = after;
+        }
+        self.write_singly(rest, false, console).await
+    }
+
+    /// Writes keys one by one. `may_be_written` says that a transaction with them has an unknown outcome.
+    async fn write_singly(
+        &mut self,
+        puts: &[KvPut],
+        may_be_written: bool,
+        console: &mut Console<'_>,
+    ) -> Result<()> {
+        for (position, put) in puts.iter().enumerate() {
+            let alone = std::slice::from_ref(put);
+            let outcome = if is_canonical(&put.key) {
+                self.client.kv_put(put, &self.options).await
+            } else {
+                self.client.kv_put_all(alone, &self.options).await
+            };
+            let unknown = if may_be_written { puts.len() - position } else { 0 };
+            match outcome {
+                Ok(true) => self.note_written(alone, console),
+                Ok(false) => {
+                    return Err(self.stopped(anyhow!("rejected by the server"), put, unknown));
+                }
+                Err(reason) => return Err(self.stopped(reason.into(), put, unknown)),
+            }
+        }
+        Ok(())
+    }
+
+    fn note_written(&mut self, puts: &[KvPut], console: &mut Console<'_>) {
+        self.written += puts.len();
+        if self.prints_keys {
+            let lines = puts.iter().map(|put| format!("Imported: {}", console.escape(&put.key)));
+            let lines = Vec::from_iter(lines).join("\n");
+            self.progress.println(console, &lines);
+        }
+        self.progress.advance(puts.len());
+    }
+
+    /// Returns the error of an import that ends at this key. From it on, `unknown` keys may have been written.
+    fn stopped(&self, reason: anyhow::Error, put: &KvPut, unknown: usize) -> anyhow::Error {
+        let perhaps = match unknown {
+            0 => String::new(),
+            more => {
+                format!(", and perhaps the next {more} by a transaction whose outcome is unknown")
+            }
+        };
+        let message = format!(
+            "Error! Failed writing data for key {}: {reason}\n{} of {} keys were written before it{perhaps}",
+            put.key, self.written, self.total
+        );
+        wording::cause::reword(message, reason)
+    }
+}
