@@ -5,8 +5,8 @@ use std::io::Read;
 
 use data_encoding::HEXLOWER;
 use state::archive::{
-    Credentials, Header, Item, ItemVisitor, Loader, Record, StateError, TypeName, UnknownRecords,
-    Verified, verify_each,
+    Credentials, Header, Item, ItemVisitor, Loader, Record, RecordKind, StateError, TypeName,
+    UnknownRecords, Verified, verify_each,
 };
 use state::diff::Fingerprints;
 use wire::archive::{Contents, Meta};
@@ -113,7 +113,25 @@ pub fn verify_with(
     input: impl Read,
     each: impl FnMut(Item<'_>) + Send,
 ) -> Result<Verification, SnapshotError> {
-    let (contents, loaded) = unpack(input, |state| load_verified(state, each));
+    verify_except(&[], input, each)
+}
+
+/// Like [`verify`], but only validates the keys, and so needs no memory for them. The digest leaves them out.
+///
+/// # Errors
+/// As [`verify`].
+pub fn verify_without_keys(input: impl Read) -> Result<Verification, SnapshotError> {
+    let of_keys = [RecordKind::Kvs, RecordKind::Tombstone, RecordKind::ReplicatedKey];
+    verify_except(&of_keys.map(RecordKind::byte), input, |_| {})
+}
+
+/// Verifies all records, and loads those whose type is not among the `unloaded`.
+fn verify_except(
+    unloaded: &[u8],
+    input: impl Read,
+    each: impl FnMut(Item<'_>) + Send,
+) -> Result<Verification, SnapshotError> {
+    let (contents, loaded) = unpack(input, |state| load_verified(state, unloaded, each));
     let Contents { meta, state_size } = contents?;
     meta.check_restorable(state_size).map_err(SnapshotError::state)?;
     let (verified, digest, credentials) = loaded.map_err(SnapshotError::state)?;
@@ -155,6 +173,7 @@ fn digest_of_view(view: &state::View) -> Digest {
 /// Returns the result of the verification, the digest of the store that loaded the records, and the tokens.
 fn load_verified(
     state: &mut PipeReader,
+    unloaded: &[u8],
     mut each: impl FnMut(Item<'_>),
 ) -> Result<(Verified, Digest, Credentials), StateError> {
     // The digest doesn't depend on the index that the catalog gets.
@@ -162,6 +181,9 @@ fn load_verified(
     let mut visitor = ItemVisitor::default();
     let (mut received, mut credentials) = (Fingerprints::default(), Credentials::default());
     let mut verified = verify_each(state, UnknownRecords::Skip, None, |kind, object| {
+        if unloaded.contains(&kind) {
+            return Ok(());
+        }
         credentials.note(kind, object);
         loader.add_with(kind, object, |record| {
             visitor.visit_record(record, &mut |item| {
@@ -196,6 +218,7 @@ mod tests {
         };
         let inspected = inspected.map(|error| error.to_string());
         assert_eq!(verify(archive).err().map(|error| error.to_string()), inspected);
+        assert_eq!(verify_without_keys(archive).err().map(|error| error.to_string()), inspected);
         inspected
     }
 

@@ -1,4 +1,4 @@
-//! Computes what restoring a snapshot, or a part of it, would change.
+//! Computes what a restore would change, by performing it on a state in memory.
 
 use std::fmt::Display;
 use std::io::Read;
@@ -29,27 +29,31 @@ pub fn diff_part<R: Read>(
     locks: Option<LockRule>,
 ) -> Result<(Difference, SessionKeys), SnapshotError> {
     let part = resolve_target(before, part).map_err(rejection)?;
-    let (contents, part) = unpack(snapshot()?, |state| resolve_source(state, &part));
-    contents?;
-    let part = part.map_err(rejection)?;
-    let after = load_archive(snapshot()?, Some(&part))?.restore_onto(before, &part, locks);
-    let (after, session_keys) = after.map_err(rejection)?;
-    Ok((diff_views(before, &after), session_keys))
+    let part = resolve_part(snapshot()?, &part)?;
+    diff_loaded(before, load_archive(snapshot()?, Some(&part))?, Some(&part), locks)
 }
 
-/// Computes what restoring all of `snapshot` would change in the state `before`.
+/// Returns a part with the prefixes that its own refer to in a snapshot.
 ///
 /// # Errors
-/// If the snapshot is invalid or can't be read.
-pub fn diff_whole(
+/// As [`diff_part`]; a restore is rejected if the snapshot has nothing of the part.
+pub fn resolve_part(snapshot: impl Read, part: &RestorePart) -> Result<RestorePart, SnapshotError> {
+    let (contents, part) = unpack(snapshot, |state| resolve_source(state, part));
+    contents?;
+    part.map_err(rejection)
+}
+
+/// Restores the loaded records of a part, or of everything, and compares the result with the state `before`.
+pub(crate) fn diff_loaded(
     before: &View,
-    snapshot: impl Read,
+    loaded: Loader,
+    part: Option<&RestorePart>,
     locks: Option<LockRule>,
 ) -> Result<(Difference, SessionKeys), SnapshotError> {
-    let loaded = load_state(snapshot)?;
-    let (after, session_keys) = match locks {
-        Some(rule) => loaded.sparing_living(before, rule),
-        None => (loaded, SessionKeys::default()),
+    let (after, session_keys) = match (part, locks) {
+        (Some(part), _) => loaded.restore_onto(before, part, locks).map_err(rejection)?,
+        (None, Some(rule)) => loaded.into_view().sparing_living(before, rule),
+        (None, None) => (loaded.into_view(), SessionKeys::default()),
     };
     Ok((diff_views(before, &after), session_keys))
 }
@@ -73,7 +77,7 @@ pub fn state_of_keys(keys: &[KvParts<'_>]) -> Result<View, SnapshotError> {
     Ok(loader.into_view())
 }
 
-fn rejection(error: impl Display) -> SnapshotError {
+pub(crate) fn rejection(error: impl Display) -> SnapshotError {
     SnapshotError::RestoreRejected(error.to_string())
 }
 

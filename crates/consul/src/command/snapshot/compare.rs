@@ -2,13 +2,13 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
-use std::fs::File;
+use std::io::Read;
 
 use anyhow::{Context as _, Result};
 use client::{Client, QueryOptions};
 use model::history::SessionKeys;
 use serde_json::{Value, json};
-use snapshots::{Change, Difference, ItemKind};
+use snapshots::{Change, Difference, ItemKind, StreamVerifier};
 use wording::printable;
 
 use super::download;
@@ -16,29 +16,33 @@ use crate::backups::source::SnapshotCopy;
 use crate::console::Console;
 use crate::history::restores;
 use crate::http;
-use crate::outcome::{OK, Status};
-use crate::output::pretty_json;
+use crate::outcome::{Failure, OK, Status};
+use crate::output::long_json;
 use crate::output::progress::ProgressMeter;
 
 /// Exit status if the snapshots differ.
 const DIFFERENT: Status = Status(2);
 
+const READING: &str = "Reading the current state";
+const READING_ERROR: &str = "Error reading the current state";
+
 pub(super) fn print_difference(
-    (difference, session_keys): &(Difference, SessionKeys),
+    (difference, session_keys): (Difference, SessionKeys),
     as_json: bool,
     (names, is_part): (u64, bool),
     console: &mut Console<'_>,
-) -> Status {
+) -> Result<Status, Failure> {
     let names = usize::try_from(names).unwrap_or(usize::MAX);
+    let status = if difference.is_empty() { OK } else { DIFFERENT };
     if as_json {
         let mut result = difference_json(difference);
-        restores::add_session_keys(*session_keys, &mut result);
-        console.println(pretty_json(&result, b"   "));
+        restores::add_session_keys(session_keys, &mut result);
+        long_json::print(console, &result, b"   ")?;
     } else {
-        console.println(difference_text(difference, names, is_part));
-        restores::report_session_keys(*session_keys, console);
+        console.println(difference_text(&difference, names, is_part));
+        restores::report_session_keys(session_keys, console);
     }
-    if difference.is_empty() { OK } else { DIFFERENT }
+    Ok(status)
 }
 
 /// Saves the current state of the cluster to an unnamed temporary file.
@@ -47,19 +51,32 @@ pub(super) fn live_snapshot(
     options: &QueryOptions,
     console: &Console<'_>,
 ) -> Result<SnapshotCopy> {
-    let progress = ProgressMeter::new("Reading the current state", None, console);
-    let saved = http::block_on(download(client, options, progress))?;
+    let progress = ProgressMeter::new(READING, None, console);
+    let saved = http::block_on(async {
+        let download = client.snapshot_save(options).await.context(READING_ERROR)?;
+        download::to_file(download, progress).await
+    })?;
     Ok(SnapshotCopy::from_file(saved))
 }
 
-async fn download(
+/// Passes a snapshot of the cluster's current state to `read` while it is downloaded. `read` has to verify it.
+pub(super) fn read_live_snapshot<T: Send + 'static>(
     client: &Client,
     options: &QueryOptions,
-    progress: ProgressMeter,
-) -> Result<File> {
-    let download =
-        client.snapshot_save(options).await.context("Error reading the current state")?;
-    download::to_file(download, progress).await
+    console: &Console<'_>,
+    read: impl FnOnce(Box<dyn Read + Send>) -> T + Send + 'static,
+) -> Result<T> {
+    let progress = ProgressMeter::new(READING, None, console);
+    http::block_on(async {
+        let mut download = client.snapshot_save(options).await.context(READING_ERROR)?;
+        let mut reader = StreamVerifier::start(read);
+        while let Some(piece) = download.chunk().await.context(READING_ERROR)?
+            && reader.feed(&piece).await
+        {
+            progress.advance(piece.len());
+        }
+        Ok(reader.finish().await)
+    })
 }
 
 const CHANGES: [(Change, char, &str); 3] = [
@@ -114,22 +131,17 @@ fn first_part(name: &str) -> &str {
     name.find('/').map_or(name, |at| &name[..=at])
 }
 
-fn difference_json(difference: &Difference) -> Value {
+/// Moves the names into JSON, since a million of them shouldn't be in memory twice.
+fn difference_json(mut difference: Difference) -> Value {
     let mut value = json!({ "Same": difference.is_empty() });
     for subject in ItemKind::ALL {
         let mut of_it = json!({ "SameCount": difference.same.get(&subject).copied().unwrap_or(0) });
         for (change, _, word) in CHANGES {
-            let named: Vec<&String> = difference
-                .changes
-                .get(&subject)
-                .into_iter()
-                .flatten()
-                .filter(|(_, it)| **it == change)
-                .map(|(name, _)| name)
-                .collect();
             let title = title(word);
-            of_it[&title] = json!(named);
             of_it[format!("{title}Count")] = json!(difference.count(subject, change));
+            let changes = difference.changes.entry(subject).or_default();
+            let named = changes.extract_if(.., |_, found| *found == change);
+            of_it[title] = Value::Array(named.map(|(name, _)| Value::String(name)).collect());
         }
         value[title(subject.plural())] = of_it;
     }
@@ -176,7 +188,7 @@ mod tests {
 
     #[test]
     fn formats_differences_as_json() {
-        let value = difference_json(&difference());
+        let value = difference_json(difference());
         assert_eq!(value["Same"], false);
         assert_eq!(value["Keys"]["AddedCount"], 3);
         assert_eq!(value["Keys"]["Removed"], json!(["old"]));

@@ -108,7 +108,7 @@ pub(crate) fn diff(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status,
     };
     let difference = compare(&one, &other, identities.as_ref())?;
     let names = NamesFlag::read(parsed).names;
-    Ok(print_difference(&(difference, SessionKeys::default()), as_json, (names, false), console))
+    print_difference((difference, SessionKeys::default()), as_json, (names, false), console)
 }
 
 fn compare(

@@ -1,14 +1,13 @@
 //! What a restore does only with consent: it takes a file that is known to be wrong, and it revives deleted tokens.
 
-use anyhow::{Context as _, Result, anyhow, ensure};
+use anyhow::{Result, ensure};
 use client::{RestoreOptions, RestoreReview};
 use model::{RestorePart, Section};
-use snapshots::seal::Identities;
-use snapshots::{Credentials, TokenRule, View};
+use snapshots::{Credentials, Revision, TokenRule, View};
 use wording::printable;
 
 use crate::backups::point;
-use crate::backups::source::{IdentityFiles, SnapshotCopy};
+use crate::backups::source::IdentityFiles;
 use crate::console::Console;
 use crate::flags::flags;
 use crate::input::question::{self, is_affirmed};
@@ -87,16 +86,16 @@ pub(super) fn ask(
     Ok(())
 }
 
-/// Prints what the servers would object to and leave out, for a dry run. Returns the snapshot as they would restore it.
+/// Prints what the servers would object to and leave out, for a dry run. Returns how they would depart from the snapshot.
 ///
 /// `present` is their state. They may also keep the token of the request, which only they know.
 pub(super) fn foresee(
     present: &View,
-    (wanted, credentials): (SnapshotCopy, &Credentials),
-    (part, identities): (Option<&RestorePart>, Option<&Identities>),
+    credentials: &Credentials,
+    part: Option<&RestorePart>,
     consent: Consent,
     console: &mut Console<'_>,
-) -> Result<SnapshotCopy> {
+) -> Revision {
     let (rule, datacenter) = (consent.token_rule, present.header().datacenter);
     let objection =
         datacenter.as_ref().and_then(|it| present.objection(it, &credentials.provenance));
@@ -106,7 +105,7 @@ pub(super) fn foresee(
     // Servers whose snapshots don't name their datacenter revive all tokens.
     let is_reviewed = datacenter.is_some() || rule == TokenRule::OmitAll;
     if !is_reviewed || part.is_some_and(|it| !it.includes(Section::Acl)) {
-        return Ok(wanted);
+        return Revision::default();
     }
     let review = present.review_tokens(credentials, rule, point::now_ms());
     for warning in review.warnings() {
@@ -117,14 +116,7 @@ pub(super) fn foresee(
     if part.is_none() {
         present.keep_issued_tokens(credentials, &mut revision);
     }
-    if revision == snapshots::Revision::default() {
-        return Ok(wanted);
-    }
-    let input = wanted
-        .open(identities)
-        .map_err(|why| anyhow!("{why}"))
-        .context("Error reading snapshot file")?;
-    point::to_file(|file| snapshots::revise(input, &revision, file)).map(SnapshotCopy::from_file)
+    revision
 }
 
 #[cfg(test)]

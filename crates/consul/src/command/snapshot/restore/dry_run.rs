@@ -2,14 +2,16 @@
 
 use anyhow::{Result, anyhow};
 use client::{Client, QueryOptions};
+use model::RestorePart;
 use model::history::SessionKeys;
-use snapshots::{ItemKind, LostTokens, SnapshotError};
+use snapshots::seal::Identities;
+use snapshots::{ItemKind, Loading, LostTokens, Preview, SnapshotError};
 
 use super::{Objects, RestoreRequest, consent, lost_tokens, prefixes, single_keys};
 use crate::backups::connection;
 use crate::backups::source::SnapshotCopy;
 use crate::backups::stores::Found;
-use crate::command::snapshot::compare::{live_snapshot, print_difference};
+use crate::command::snapshot::compare::{print_difference, read_live_snapshot};
 use crate::command::snapshot::verify::omissions;
 use crate::console::Console;
 use crate::flags::flags;
@@ -43,9 +45,9 @@ pub(super) fn dry_run(
             SnapshotCopy::from_file(file)
         }
     };
-    let would_fail = |reason: SnapshotError| anyhow!("This snapshot can't be restored: {reason}");
     // A snapshot that can't be restored would change nothing.
-    let verification = wanted.open(identities).and_then(snapshots::verify).map_err(would_fail)?;
+    let verification =
+        wanted.open(identities).and_then(snapshots::verify_without_keys).map_err(would_fail)?;
     omissions(&verification).for_each(|line| console.eprintln(line));
     // Compare with the leader's state, which the restore would replace.
     let (client, datacenter) = request.target.connect(&request.access.storage, console)?;
@@ -72,39 +74,55 @@ pub(super) fn dry_run(
     {
         let difference = single_keys::compare(&client, &leader, keys, &wanted, part);
         connection::disconnect(&client, console);
-        return Ok(print_difference(
-            &(difference?, SessionKeys::default()),
-            as_json,
-            (names, true),
-            console,
-        ));
+        let foreseen = (difference?, SessionKeys::default());
+        return print_difference(foreseen, as_json, (names, true), console);
     }
-    let loaded = live_snapshot(&client, &leader, console).and_then(|present| {
-        let state = present.open(identities).and_then(snapshots::load_state).map_err(would_fail)?;
-        if lost_tokens::are_removed(part) {
-            let index = verification.loaded.meta.index;
-            let lost = LostTokens::new(&state, &verification.credentials, index);
-            lost_tokens::warn(lost, (&client, &leader), names, console);
-        }
-        Ok(state)
-    });
+    let preview = read_preview((&wanted, identities), part, (&client, &leader), console);
+    if let Ok(preview) = &preview
+        && lost_tokens::are_removed(part)
+    {
+        let index = verification.loaded.meta.index;
+        let lost = LostTokens::new(preview.present(), &verification.credentials, index);
+        lost_tokens::warn(lost, (&client, &leader), names, console);
+    }
     connection::disconnect(&client, console);
-    let state = loaded?;
-    let snapshot = (wanted, &verification.credentials);
-    let wanted = consent::foresee(&state, snapshot, (part, identities), request.consent, console)?;
-    let locks = state.lock_rule(&verification.credentials.provenance);
+    let preview = preview?;
+    let (state, credentials) = (preview.present(), &verification.credentials);
+    let revision = consent::foresee(state, credentials, part, request.consent, console);
+    let locks = state.lock_rule(&credentials.provenance);
     if locks.is_none() && state.finished_level().is_some() && state.sessions().next().is_some() {
         console.eprintln(
             "Warning: the restore replaces living sessions and their keys, because the upgrade is not finished",
         );
     }
-    let foreseen = match part {
-        None => {
-            wanted.open(identities).and_then(|input| snapshots::diff_whole(&state, input, locks))
-        }
-        Some(part) => snapshots::diff_part(&state, || wanted.open(identities), part, locks),
+    let foreseen = preview.finish(&revision, locks).map_err(would_fail)?;
+    print_difference(foreseen, as_json, (names, part.is_some()), console)
+}
+
+fn would_fail(reason: SnapshotError) -> anyhow::Error {
+    anyhow!("This snapshot can't be restored: {reason}")
+}
+
+/// Compares the snapshot with the leader's state while that is downloaded.
+fn read_preview(
+    (wanted, identities): (&SnapshotCopy, Option<&Identities>),
+    part: Option<&RestorePart>,
+    (client, leader): (&Client, &QueryOptions),
+    console: &Console<'_>,
+) -> Result<Preview> {
+    let resolve = |part: &RestorePart| snapshots::resolve_part(wanted.open(identities)?, part);
+    let part = part.map(resolve).transpose().map_err(would_fail)?;
+    let read = |loading: Loading| -> Result<Option<Preview>> {
+        let (input, part) = (wanted.open(identities).map_err(would_fail)?, part.clone());
+        let preview = read_live_snapshot(client, leader, console, move |present| {
+            Preview::read(present, input, part.as_ref(), loading)
+        })?;
+        preview.map_err(|error| anyhow!("Error comparing with the current state: {error}"))
     };
-    Ok(print_difference(&foreseen.map_err(would_fail)?, as_json, (names, part.is_some()), console))
+    if let Some(preview) = read(Loading::Needed)? {
+        return Ok(preview);
+    }
+    Ok(read(Loading::All)?.expect("a preview that loads all keys needs no more"))
 }
 
 /// Fails if the leader would refuse a state of this size for the memory of a server.
