@@ -62,7 +62,7 @@ impl Failover {
         tokio::select! {
             biased;
             () = stop.stopped() => {}
-            () = watch => {}
+            _ = futures::future::join(self.campaign_after_start(), watch) => {}
         }
     }
 
@@ -116,19 +116,12 @@ impl Failover {
         }
     }
 
-    /// Asks until the leader states a lease. One with an explicit multiplier never does.
-    ///
-    /// A server that no longer leads, as after a restart of all, has had at most the longest lease of any leader.
+    /// Asks until the leader states a lease. Older ones never do, and others not while a server is older.
     async fn stated_lease(&self, vote: Vote, leader: &Peer, patience: &mut Patience) -> Duration {
         let mut pause = self.step;
         loop {
             let sent = Instant::now();
-            let lease = match self.probe(vote, leader).await {
-                Ok(Response::Leads(stated)) => stated,
-                Ok(Response::Deposed) => self.config.lease_max,
-                Ok(_) | Err(_) => None,
-            };
-            if let Some(lease) = lease {
+            if let Ok(Response::Leads(Some(lease))) = self.probe(vote, leader).await {
                 patience.observe(sent.elapsed(), Instant::now());
                 return lease;
             }

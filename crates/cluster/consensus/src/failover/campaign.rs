@@ -63,6 +63,30 @@ impl Failover {
         }
     }
 
+    /// Asks for pre-votes as soon as no lease from before this server's start can last, in case all servers have restarted.
+    ///
+    /// The followers of a living leader refuse them. It ends with the first election or leader, or with the library's timeout.
+    pub(super) async fn campaign_after_start(&self) {
+        let Some((at_start, ..)) = self.view().await else { return };
+        if at_start.leader_id.term == 0 {
+            return;
+        }
+        let end = Instant::now() + self.config.election_timeout_max;
+        sleep_until(self.network.stands_from).await;
+        while Instant::now() < end {
+            sleep(self.step / 2 + jitter(self.step * PAUSE_STEPS_MAX)).await;
+            let Some((vote, membership, _)) = self.view().await else { return };
+            let is_voter = membership.voter_ids().any(|id| id == self.id);
+            let may_stand =
+                is_voter && !self.lost_tail.is_incomplete() && !self.network.fence.is_raised();
+            if vote != at_start || vote.committed || !may_stand {
+                return;
+            }
+            // It fails only when this server has stopped.
+            let _ = self.raft.trigger().elect(true).await;
+        }
+    }
+
     /// Returns until when this server doesn't compete with a rival.
     fn left_to(&self, rival: Rival) -> Instant {
         let pause =

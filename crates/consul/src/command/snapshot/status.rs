@@ -226,7 +226,7 @@ pub(super) fn print_settings(settings: &BackupSettings, console: &mut Console<'_
     for (label, values, otherwise) in [
         ("Stores:        ", &settings.stores, "none"),
         ("Encrypted to:  ", &settings.recipients, "not encrypted"),
-        ("Rules:         ", &rules, "the defaults"),
+        ("Rules:         ", &rules, "those that each store has recorded, or else the defaults"),
     ] {
         let text = if values.is_empty() { otherwise.to_owned() } else { values.join(" ") };
         say(console, &format!("{label} {text}"));
