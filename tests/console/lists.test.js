@@ -172,7 +172,17 @@ test("a long folder", async (t) => {
     }
     // The second click would hit the backdrop, which closes the dialog.
     await page.setViewportSize(laptop);
-    await page.locator(".jump").dblclick();
+    const jump = await page.locator(".jump").boundingBox();
+    assert.ok(jump);
+    const [clientX, clientY] = [jump.x + jump.width / 2, jump.y + jump.height / 2];
+    await page.mouse.click(clientX, clientY);
+    // Firefox counts clicks by its own clock, so the test can't make a second one with the mouse.
+    await page.locator(".palette[open]").evaluate(
+      (backdrop, position) => {
+        backdrop.dispatchEvent(new MouseEvent("click", { ...position, detail: 2, bubbles: true }));
+      },
+      { clientX, clientY },
+    );
     assert.equal(await page.locator(".palette[open]").count(), 1);
     await user.press("Escape");
   });
