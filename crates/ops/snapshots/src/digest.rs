@@ -253,6 +253,22 @@ mod tests {
     }
 
     #[test]
+    fn an_unreadable_header_has_no_digest() {
+        use std::io::Write as _;
+
+        use wire::archive::{Compression, Writer};
+
+        // Its second key is a number.
+        let state = b"\x82\xa9LastIndex\x04\x00\xc0";
+        let meta = Meta { version: 1, size: state.len().try_into().unwrap(), ..Meta::default() };
+        let mut writer = Writer::new(Vec::new(), &meta, 0, Compression::default()).unwrap();
+        writer.write_all(state).unwrap();
+        let archive = writer.finish().unwrap();
+        let error = digest(&archive[..]).unwrap_err().to_string();
+        assert!(error.contains("expected a string"), "{error}");
+    }
+
+    #[test]
     fn loaded_and_received_digests_match() {
         for (name, bytes) in sound() {
             let received = digest(&bytes[..]).unwrap();

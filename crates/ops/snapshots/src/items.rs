@@ -95,7 +95,7 @@ fn read_records(
     each: &mut impl FnMut(archive::Record<'_>),
 ) -> Result<Header, SnapshotError> {
     let mut reader = RecordReader::open(state).map_err(SnapshotError::state)?;
-    let header = Header::decode(reader.header()).unwrap_or_default();
+    let header = Header::decode(reader.header()).map_err(SnapshotError::state)?;
     let mut provenance = ProvenanceReader::new(&header);
     let mut rules = RecordValidator::default();
     let mut filter = RecordFilter::default();
