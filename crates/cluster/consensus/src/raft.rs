@@ -1,11 +1,12 @@
 //! Adapters for the Raft library (openraft): its type parameters, storage, network, and the encoding of its messages.
 
+pub(crate) mod batching;
 pub(crate) mod codec;
 pub(crate) mod failures;
 pub(crate) mod link;
 pub(crate) mod machine;
 pub(crate) mod network;
-mod notices;
+pub(crate) mod notices;
 pub(crate) mod runtime;
 pub(crate) mod storage;
 pub(crate) mod watch;

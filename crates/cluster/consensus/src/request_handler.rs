@@ -25,6 +25,7 @@ use crate::metrics;
 use crate::peer::NodeId;
 use crate::raft::codec::{Appended, Candidacy, Chunk, Envelope, Malformed, Request, Response};
 use crate::raft::machine::{AppendLock, CheckpointTracker, IncomingFile, check_incoming};
+use crate::raft::notices::LastNotice;
 use crate::raft::{Raft, Types, Vote, from_log_id, to_log_id};
 use crate::rebuild::{Rebuilds, Received};
 use crate::space::Space;
@@ -63,6 +64,7 @@ pub(crate) struct RequestHandler {
 pub(crate) struct Receiving {
     /// The last leader whose heartbeat has shown that this server still holds what it acknowledged.
     confirmed_by: locks::Mutex<Option<Vote>>,
+    last_notice: LastNotice,
     /// The checkpoint that is being received, one at a time.
     incoming: Mutex<Option<Incoming>>,
     /// Number of transfers since the start.
@@ -247,6 +249,9 @@ impl RequestHandler {
             return Ok(refuse("the log tail was lost and the leader has not been notified yet"));
         }
         if committed.is_none() && !self.holds_committed(&request) {
+            request.leader_commit = None;
+        }
+        if self.receiving.last_notice.skips(&request, arrived) {
             request.leader_commit = None;
         }
         let append_lock = self.receiving.append_lock.read().await;

@@ -6,12 +6,11 @@ use locks::watch;
 use openraft::ServerState;
 use openraft::async_runtime::WatchReceiver;
 
-use crate::leader_health::LeaderHealth;
 use crate::metrics;
 use crate::peer::Peer;
 use crate::raft::Raft;
-use crate::raft::network::{Addresses, to_peer};
-use crate::tasks::{Stop, Tasks};
+use crate::raft::network::{Network, to_peer};
+use crate::tasks::Tasks;
 
 /// The leader, as far as this server knows.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -27,14 +26,12 @@ pub struct Leadership {
 /// Starts the task that publishes the leader, and returns the channel.
 pub(super) fn watch_leadership(
     raft: &Raft,
-    health: &LeaderHealth,
-    addresses: Addresses,
+    network: &Network,
     tasks: &Tasks,
-    stop: Stop,
 ) -> watch::Receiver<Leadership> {
     let (sender, leadership) = watch::channel(Leadership::default());
     let mut metrics = raft.server_metrics();
-    let health = health.clone();
+    let Network { health, addresses, batching, stop, .. } = network.clone();
     tasks.spawn(async move {
         let mut was_candidate = false;
         loop {
@@ -45,6 +42,7 @@ pub(super) fn watch_leadership(
                 let metrics = metrics.borrow_and_update();
                 let membership = metrics.membership_config.membership();
                 addresses.update(membership);
+                batching.update(membership);
                 let stands = metrics.state == ServerState::Candidate;
                 if stands && !std::mem::replace(&mut was_candidate, stands) {
                     metrics::HEARTBEAT_TIMEOUT.increment(1);

@@ -25,6 +25,7 @@ use crate::log::Log;
 use crate::lost_tail::LostTail;
 use crate::machine::StateMachine;
 use crate::peer::NodeId;
+use crate::raft::batching::Batching;
 use crate::raft::failures::Failures;
 use crate::raft::link::Links;
 use crate::raft::machine::CheckpointTracker;
@@ -96,6 +97,7 @@ impl Consensus {
             timeout: config.election_timeout_min,
             heartbeat_interval: config.heartbeat_interval,
             links: Links::default(),
+            batching: Batching::new(identity.id),
             pause: ElectionPause::new(config.election_timeout_max),
             stands_from: Instant::now() + initial_vote_delay(&config, identity.vote),
             log: log.clone(),
@@ -159,9 +161,9 @@ impl Parts {
     /// Spawns all tasks.
     fn into_member(self, past: Past) -> Member {
         let Self { config, raft, network, tasks, .. } = &self;
-        let Network { health, addresses, stop, .. } = network;
+        let stop = &network.stop;
         tasks.spawn(Watchdog::new(raft, network, config).run(stop.clone()));
-        let leadership = watch_leadership(raft, health, addresses.clone(), tasks, stop.clone());
+        let leadership = watch_leadership(raft, network, tasks);
         let rounds = Arc::new(AtomicU64::new(0));
         let barriers =
             barrier::spawn(raft, config, tasks, stop.clone(), REQUESTS_MAX, Arc::clone(&rounds));

@@ -20,6 +20,7 @@ use openraft::{EntryPayload, OptionalSend, RaftNetworkFactory, RaftNetworkV2};
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout};
 
+use super::batching::Batching;
 use super::codec::{Appended, Candidacy, Chunk, Envelope, Malformed, Request, Response};
 use super::failures::Failures;
 use super::link::{self, DISK_WAIT_MAX, Link, Links};
@@ -72,6 +73,7 @@ pub(crate) struct Network {
     pub(crate) timeout: Duration,
     pub(crate) heartbeat_interval: Duration,
     pub(crate) links: Links,
+    pub(crate) batching: Batching,
     pub(crate) pause: ElectionPause,
     /// Start of candidacies after a restart. An earlier one could break a lease that was granted before the restart.
     pub(crate) stands_from: Instant,
@@ -320,7 +322,10 @@ impl RaftNetworkV2<Types> for Connection {
     where
         S: Stream<Item = AppendEntriesRequest<Types>> + OptionalSend + Unpin + 'static,
     {
-        stream_append_sequential(self, Box::pin(notices::coalesce(input)), option)
+        let requests = Box::pin(notices::coalesce(input));
+        let (batching, log) = (self.network.batching.clone(), self.network.log.clone());
+        let requests = batching.pace(self.peer.id, requests, move || log.written_end());
+        stream_append_sequential(self, Box::pin(requests), option)
     }
 
     async fn vote(

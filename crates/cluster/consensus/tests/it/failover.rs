@@ -88,6 +88,17 @@ impl Servers {
         self.replacement_of(leader).await
     }
 
+    /// Makes the network instant and each sync a millisecond long, and writes one entry after the other.
+    async fn write_quickly(&self, count: u64) {
+        self.network.set_quality(0.0, 0.0, Duration::ZERO);
+        for disk in &self.disks {
+            disk.set_sync_delay(ms(1)..=ms(1));
+        }
+        for _ in 0..count {
+            self.leader().propose(Bytes::from_static(b"x")).await.unwrap();
+        }
+    }
+
     /// Pauses the leader, right after a write or wherever it is between two heartbeats.
     async fn pause_leader(&self, length: Duration, writes: bool) -> &Consensus {
         let leader = self.leader();
@@ -113,6 +124,40 @@ fn a_killed_leader_is_replaced_when_its_lease_has_ended() {
         servers.leader().propose(Bytes::from_static(b"x")).await.unwrap();
         let taken = servers.kill_leader().await;
         assert!((ms(590)..ms(900)).contains(&taken), "seed {seed}: {taken:?}");
+    });
+}
+
+#[test]
+fn a_leader_is_replaced_as_soon_while_followers_get_batches() {
+    each_seed(async |seed| {
+        let servers = Servers::start(3 + seed % 2 * 2, seed, |_| {}).await;
+        servers.write_quickly(50 + seed).await;
+        let taken = servers.kill_leader().await;
+        assert!(taken < ms(900), "seed {seed}: {taken:?}");
+    });
+}
+
+#[test]
+fn a_follower_gets_batches_until_the_other_stalls() {
+    each_seed(async |seed| {
+        let servers = Servers::start(3, seed, |_| {}).await;
+        let leader = servers.leader();
+        let syncs = || -> u64 { servers.all.iter().map(|server| server.status().syncs).sum() };
+        let before = syncs();
+        servers.write_quickly(100).await;
+        assert!((200..270).contains(&(syncs() - before)), "seed {seed}: {}", syncs() - before);
+
+        sleep(ms(20)).await;
+        let last = leader.status().last_log_index;
+        assert!(servers.all.iter().all(|server| server.status().applied_index == last));
+
+        servers.write_quickly(10).await;
+        // In turn, that is the follower that gets batches, and the one that doesn't.
+        let stalled = (leader.id() + seed % 2) % 3 + 1;
+        servers.network.pause(stalled, ms(60_000));
+        let began = Instant::now();
+        servers.write_quickly(20).await;
+        assert!(began.elapsed() < ms(60), "seed {seed}: {:?}", began.elapsed());
     });
 }
 
