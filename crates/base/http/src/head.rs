@@ -11,6 +11,7 @@
 //! [`unfold`] describe.
 
 use std::borrow::Cow;
+use std::mem::MaybeUninit;
 use std::ops::Range;
 
 use http::{Method, StatusCode};
@@ -28,14 +29,20 @@ pub(crate) struct Head {
     pub(crate) method: Method,
     pub(crate) path: Range<usize>,
     pub(crate) query: Option<Range<usize>>,
-    /// The position of the first header line.
-    pub(crate) headers: usize,
+    pub(crate) headers: Box<[Header]>,
     pub(crate) framing: Framing,
     /// Whether the version is HTTP/1.1; otherwise it is 1.0.
     pub(crate) is_http11: bool,
     pub(crate) keep_alive: bool,
     /// Whether the client waits for `100 Continue` before it sends the body.
     pub(crate) expects_continue: bool,
+}
+
+/// The positions of a header's name, and of its value without the white space around it.
+#[derive(Debug)]
+pub(crate) struct Header {
+    pub(crate) name: Range<usize>,
+    pub(crate) value: Range<usize>,
 }
 
 /// Why a request is rejected before it reaches the service. The connection is closed after the response.
@@ -184,9 +191,9 @@ pub(crate) fn parse(bytes: &[u8]) -> Result<(Head, Cow<'_, [u8]>), RequestError>
 }
 
 fn parse_lines(bytes: &[u8]) -> Result<Head, RequestError> {
-    let mut table = [httparse::EMPTY_HEADER; HEADERS_MAX];
-    let mut parsed = httparse::Request::new(&mut table);
-    match parsed.parse(bytes) {
+    let mut table = [MaybeUninit::uninit(); HEADERS_MAX];
+    let mut parsed = httparse::Request::new(&mut []);
+    match parsed.parse_with_uninit_headers(bytes, &mut table) {
         Ok(httparse::Status::Complete(length)) if length == bytes.len() => {}
         Err(httparse::Error::TooManyHeaders) => return Err(RequestError::TooLarge),
         Ok(_) | Err(_) => return Err(RequestError::Malformed),
@@ -199,11 +206,15 @@ fn parse_lines(bytes: &[u8]) -> Result<Head, RequestError> {
     let start = method.len() + 1;
     let (path, query) = split_target(target.as_bytes(), start)?;
     let is_1_1 = minor == 1;
+    let locate = |header: &httparse::Header<'_>| Header {
+        name: position_of(header.name.as_bytes(), bytes),
+        value: position_of(header.value, bytes),
+    };
     let mut head = Head {
         method: Method::from_bytes(method.as_bytes()).map_err(|_| RequestError::Malformed)?,
         path,
         query,
-        headers: memchr(b'\n', bytes).map_or(bytes.len(), |at| at + 1),
+        headers: parsed.headers.iter().map(locate).collect(),
         framing: Framing::Empty,
         is_http11: is_1_1,
         keep_alive: is_1_1,
@@ -212,6 +223,12 @@ fn parse_lines(bytes: &[u8]) -> Result<Head, RequestError> {
     read_headers(&mut head, parsed.headers)?;
     head.keep_alive &= line_ends == LineEndings::Uniform;
     Ok(head)
+}
+
+/// Returns the position of a slice that was taken from `whole`.
+fn position_of(part: &[u8], whole: &[u8]) -> Range<usize> {
+    let start = part.as_ptr().addr() - whole.as_ptr().addr();
+    start..start + part.len()
 }
 
 fn read_headers(head: &mut Head, headers: &[httparse::Header<'_>]) -> Result<(), RequestError> {
@@ -319,19 +336,6 @@ fn has_valid_escapes(path: &[u8]) -> bool {
     })
 }
 
-/// The names and values of the headers, from a head that [`parse`] has accepted.
-pub(crate) fn header_lines(headers: &[u8]) -> impl Iterator<Item = (&str, &[u8])> {
-    let mut rest = headers;
-    std::iter::from_fn(move || {
-        let end = memchr(b'\n', rest)?;
-        let line = &rest[..end];
-        rest = &rest[end + 1..];
-        let colon = memchr(b':', line)?;
-        let name = std::str::from_utf8(&line[..colon]).ok()?;
-        Some((name, line[colon + 1..].trim_ascii()))
-    })
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -341,17 +345,36 @@ mod tests {
         parse(text.as_bytes()).map(|(head, _)| head)
     }
 
+    fn headers<'a>(head: &Head, text: &'a [u8]) -> Vec<(&'a str, &'a str)> {
+        let part = |range: &Range<usize>| str::from_utf8(&text[range.clone()]).unwrap();
+        head.headers.iter().map(|header| (part(&header.name), part(&header.value))).collect()
+    }
+
     #[test]
     fn parses_request_line_and_headers() {
         let text = "PUT /v1/kv/a%2Fb?raw&x=/? HTTP/1.1\r\nhost: x\r\ncontent-LENGTH: 12\r\nX-A:  b \r\n\r\n";
         let head = read(text).unwrap();
+        let expected = [("host", "x"), ("content-LENGTH", "12"), ("X-A", "b")];
+        assert_eq!(headers(&head, text.as_bytes()), expected);
         assert_eq!(head.method, Method::PUT);
         assert_eq!(&text[head.path], "/v1/kv/a%2Fb");
         assert_eq!(&text[head.query.unwrap()], "raw&x=/?");
         assert_eq!(head.framing, Framing::Length(12));
         assert!(head.is_http11 && head.keep_alive && !head.expects_continue);
-        let headers: Vec<_> = header_lines(&text.as_bytes()[head.headers..]).collect();
-        assert_eq!(headers, [("host", &b"x"[..]), ("content-LENGTH", b"12"), ("X-A", b"b")]);
+    }
+
+    #[test]
+    fn values_have_no_white_space_around_them() {
+        for (line, value) in [
+            ("A:\r\n", ""),
+            ("A: \t \r\n", ""),
+            ("A:\n", ""),
+            ("A:b\r\n", "b"),
+            ("A:\tb: c \t\r\n", "b: c"),
+        ] {
+            let text = format!("GET / HTTP/1.0\r\n{line}\r\n");
+            assert_eq!(headers(&read(&text).unwrap(), text.as_bytes()), [("A", value)], "{line:?}");
+        }
     }
 
     #[test]
@@ -530,9 +553,8 @@ mod tests {
     fn folded_headers_are_joined() {
         let text = b"GET /a?b HTTP/1.1\r\nHost: x\r\nA: b\r\n c\n\t d\r\nE: f\r\n\r\n";
         let (head, text) = parse(text).unwrap();
+        assert_eq!(headers(&head, &text), [("Host", "x"), ("A", "b   c \t d"), ("E", "f")]);
         assert_eq!(&text[head.path], b"/a");
-        let headers: Vec<_> = header_lines(&text[head.headers..]).collect();
-        assert_eq!(headers, [("Host", &b"x"[..]), ("A", b"b   c \t d"), ("E", b"f")]);
     }
 
     #[test]

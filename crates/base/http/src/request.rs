@@ -14,12 +14,11 @@ use crate::head;
 pub struct Request {
     method: Method,
     /// The bytes from the request line to the empty line, as [`head`] has validated them. The other
-    /// fields are positions in it, so a request needs one allocation. Headers are found by a linear
-    /// search, since a handler looks up one or two of them.
+    /// fields are positions in it. Headers are found by a linear search, since a request has few.
     head: Box<[u8]>,
     path: Range<usize>,
     query: Option<Range<usize>>,
-    headers: usize,
+    headers: Box<[head::Header]>,
     /// The name of the headers that count as absent.
     hidden: Option<&'static str>,
     peer: Option<SocketAddr>,
@@ -81,14 +80,18 @@ impl Request {
     /// The value of the first header with this name. The case of the name doesn't matter.
     pub fn header(&self, name: &str) -> Option<&[u8]> {
         self.headers()
-            .find(|(candidate, _)| candidate.eq_ignore_ascii_case(name))
+            .find(|(candidate, _)| candidate.eq_ignore_ascii_case(name.as_bytes()))
             .map(|(_, value)| value)
     }
 
-    /// All headers, in their original order and case.
-    pub fn headers(&self) -> impl Iterator<Item = (&str, &[u8])> {
-        head::header_lines(&self.head[self.headers..])
-            .filter(|(name, _)| self.hidden.is_none_or(|it| !name.eq_ignore_ascii_case(it)))
+    /// The names and values of all headers, in their original order and case.
+    pub fn headers(&self) -> impl Iterator<Item = (&[u8], &[u8])> {
+        self.headers
+            .iter()
+            .map(|header| (&self.head[header.name.clone()], &self.head[header.value.clone()]))
+            .filter(|(name, _)| {
+                self.hidden.is_none_or(|hidden| !name.eq_ignore_ascii_case(hidden.as_bytes()))
+            })
     }
 
     /// Makes the headers with this name count as absent, instead of those of an earlier call.

@@ -11,6 +11,9 @@ use tokio::sync::mpsc;
 
 use crate::scratch;
 
+/// The number of headers for which a response has room from the start. A read of the catalog sets up to this many.
+const USUAL_HEADERS: usize = 10;
+
 /// A response.
 ///
 /// The server adds the headers `Date`, `Content-Length`, `Transfer-Encoding` and `Connection`,
@@ -26,7 +29,7 @@ pub struct Response {
     pub body: ResponseBody,
 }
 
-/// The value of a header. Line breaks in it are replaced by spaces.
+/// The value of a header. Line breaks in it are replaced by spaces, unless it is a literal of the program.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum HeaderValue {
     /// A text.
@@ -53,7 +56,7 @@ impl Response {
     pub fn new(status: StatusCode) -> Self {
         Self {
             status,
-            headers: Vec::new(),
+            headers: Vec::with_capacity(USUAL_HEADERS),
             is_download: false,
             is_live: false,
             body: ResponseBody::Full(Bytes::new()),
@@ -201,10 +204,16 @@ impl ResponseHead {
         let mut typed = false;
         for (name, value) in &self.headers {
             typed |= name.eq_ignore_ascii_case("content-type");
-            append_sanitized(name, out);
+            match name {
+                Cow::Borrowed(literal) => out.extend_from_slice(literal.as_bytes()),
+                Cow::Owned(name) => append_sanitized(name, out),
+            }
             out.extend_from_slice(b": ");
             match value {
-                HeaderValue::Text(text) => append_sanitized(text, out),
+                HeaderValue::Text(Cow::Borrowed(literal)) => {
+                    out.extend_from_slice(literal.as_bytes());
+                }
+                HeaderValue::Text(Cow::Owned(text)) => append_sanitized(text, out),
                 HeaderValue::Number(number) => append_number(*number, out),
             }
             out.extend_from_slice(b"\r\n");

@@ -12,7 +12,7 @@ use tokio::sync::oneshot;
 use tokio::time::timeout;
 
 use crate::response::{ResponseHead, ResponseOptions};
-use crate::{Config, LOG_TARGET, Response, ResponseBody, head, scratch};
+use crate::{Config, LOG_TARGET, Response, ResponseBody, scratch};
 
 /// The bytes that a client has to accept within the timeout.
 const PIECE_BYTES: usize = 64 << 10;
@@ -66,10 +66,11 @@ fn send_head(
 fn headers(head: &ResponseHead) -> http::HeaderMap {
     scratch::with_write(|text| {
         head.render(ResponseOptions { is_http11: true, head_only: false, keep_alive: true }, text);
-        let start = memchr::memchr(b'\n', text).map_or(0, |end| end + 1);
-        let valid = head::header_lines(&text[start..]).filter_map(|(name, value)| {
-            let name = HeaderName::from_bytes(name.as_bytes()).ok()?;
-            Some((name, HeaderValue::from_bytes(value).ok()?))
+        let after_status_line = text.split(|byte| *byte == b'\n').skip(1);
+        let valid = after_status_line.filter_map(|line| {
+            let colon = memchr::memchr(b':', line)?;
+            let name = HeaderName::from_bytes(&line[..colon]).ok()?;
+            Some((name, HeaderValue::from_bytes(line[colon + 1..].trim_ascii()).ok()?))
         });
         valid.filter(|(name, _)| !CONNECTION_HEADERS.contains(&name.as_str())).collect()
     })

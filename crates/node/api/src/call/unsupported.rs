@@ -52,7 +52,7 @@ pub(crate) fn check(call: &Call<'_>, path: &[u8]) -> Result<(), Response> {
     }
     for (name, value) in call.request.headers() {
         if let Some((header, parameter)) =
-            HEADERS.iter().find(|known| known.0.eq_ignore_ascii_case(name))
+            HEADERS.iter().find(|known| known.0.as_bytes().eq_ignore_ascii_case(name))
             && let Some(reason) = refusal(path, parameter.as_bytes(), value)
         {
             return Err(bad_request(format!("Unsupported header {header}: {reason}")));

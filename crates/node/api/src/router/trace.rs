@@ -38,7 +38,7 @@ pub(crate) fn dispatch(router: &Router, tracer: &Tracer, request: Request) -> Se
 /// Returns the caller's span. An invalid or repeated header counts as none.
 pub(crate) fn parent(request: &Request) -> Option<TraceParent> {
     let mut headers =
-        request.headers().filter(|(name, _)| name.eq_ignore_ascii_case("traceparent"));
+        request.headers().filter(|(name, _)| name.eq_ignore_ascii_case(b"traceparent"));
     TraceParent::parse(headers.next()?.1).filter(|_| headers.next().is_none())
 }
 
