@@ -33,8 +33,8 @@ impl Compressor {
     /// The console may have one even on loopback, behind a proxy or a tunnel.
     pub(crate) fn is_wanted(request: &Request) -> bool {
         let is_remote = request.peer().is_some_and(|peer| !peer.ip().is_loopback());
-        is_accepted(request)
-            && (is_remote || request.header("X-Requested-With") == Some(b"XMLHttpRequest"))
+        (is_remote || request.header("X-Requested-With") == Some(b"XMLHttpRequest"))
+            && is_accepted(request)
     }
 
     /// Compresses a response when it is ready, if that is worthwhile.
@@ -64,8 +64,8 @@ impl Compressor {
 
 /// Returns whether `Accept-Encoding` names gzip with a weight above zero (RFC 9110, section 12.5.3).
 pub(crate) fn is_accepted(request: &Request) -> bool {
-    let header = String::from_utf8_lossy(request.header("Accept-Encoding").unwrap_or_default());
-    header.to_ascii_lowercase().split(',').any(|coding| {
+    let Some(header) = request.header("Accept-Encoding") else { return false };
+    String::from_utf8_lossy(header).to_ascii_lowercase().split(',').any(|coding| {
         let (name, weight) = coding.split_once(';').unwrap_or((coding, "q=1"));
         let weight = weight.trim().strip_prefix("q=").and_then(|it| it.parse::<f32>().ok());
         name.trim() == "gzip" && weight.is_some_and(|weight| weight > 0.0)

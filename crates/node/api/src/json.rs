@@ -24,7 +24,8 @@ pub(crate) use table::{Decode, DecodeFields, EncodeFields, ignore, omit, omit_em
 
 /// Encodes a value as compact or indented JSON.
 pub(crate) fn render(value: &(impl Encode + ?Sized), pretty: bool) -> Vec<u8> {
-    let mut out = Vec::with_capacity(256);
+    // Enough for a key with a short value.
+    let mut out = Vec::with_capacity(512);
     value.encode(&mut out);
     if pretty { indent(&out) } else { out }
 }

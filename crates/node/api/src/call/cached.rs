@@ -61,10 +61,10 @@ fn parse(header: &[u8]) -> Result<CacheControl, Response> {
         let mut parts = directive.splitn(2, |byte| *byte == b'=').map(<[u8]>::trim_ascii);
         let name = parts.next().unwrap_or_default().to_ascii_lowercase();
         let seconds = parts.next().and_then(parse_u64).map(Duration::from_secs);
-        let seconds = seconds.ok_or_else(|| bad_request("Invalid Cache-Control header."));
+        let seconds = || seconds.ok_or_else(|| bad_request("Invalid Cache-Control header."));
         match &name[..] {
-            b"max-age" => control.max_age = Some(seconds?),
-            b"stale-if-error" => control.stale_if_error = seconds?,
+            b"max-age" => control.max_age = Some(seconds()?),
+            b"stale-if-error" => control.stale_if_error = seconds()?,
             b"must-revalidate" | b"no-cache" => revalidates = true,
             _ => {}
         }

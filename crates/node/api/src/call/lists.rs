@@ -80,7 +80,12 @@ impl<C: FnOnce(Response) -> Response> ListRead<C> {
             }
             Listed::Subscribed(found) => {
                 let (meta, is_cached) = (found.meta, found.is_cached);
-                (Box::pin(share::<Q, F>(found, self.variant, fail, show)).await?, meta, is_cached)
+                let place = self.variant.and_then(|variant| place_of(&found.list, variant));
+                if let Some(rendered) = place.as_deref().and_then(OnceCell::get) {
+                    (rendered.response(), meta, is_cached)
+                } else {
+                    (Box::pin(share::<Q, F>(found, place, fail, show)).await?, meta, is_cached)
+                }
             }
         };
         if let Some(with_consistency) = self.with_consistency {
@@ -155,11 +160,10 @@ async fn share<
     F: Future<Output = Result<Response, Response>>,
 >(
     found: Subscribed,
-    variant: Option<Vec<u8>>,
+    place: Option<Arc<OnceCell<Rendered>>>,
     fail: fn(&Error) -> Response,
     show: impl FnOnce(ListBody<Q::Response>) -> F,
 ) -> Result<Response, Response> {
-    let place = variant.and_then(|variant| place_of(&found.list, variant));
     let render = async {
         let is_long = found.list.rows.count() > INLINE_ROWS_MAX;
         let copy = move || found.copy::<Q>();

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use agent::Agent;
 use http_server::{HeaderValue, Response};
+use model::DefaultPolicy;
 
 /// The headers of every response: the validated ones of the configuration, and those of the agent.
 pub(super) type Headers = Arc<[(Cow<'static, str>, HeaderValue)]>;
@@ -13,8 +14,10 @@ pub(super) type Headers = Arc<[(Cow<'static, str>, HeaderValue)]>;
 const QUERY_BACKEND: &str = "X-Consul-Query-Backend";
 
 pub(super) fn response_headers(configured: &[(String, String)], agent: &Agent) -> Headers {
+    // Unlike the setting's text, a literal is not copied for each response.
+    let policy = DefaultPolicy::parse(&agent.settings().acl_default_policy).unwrap_or_default();
     let own = [
-        ("X-Consul-Default-Acl-Policy", agent.settings().acl_default_policy.clone().into()),
+        ("X-Consul-Default-Acl-Policy", HeaderValue::from(policy.as_str())),
         (QUERY_BACKEND, HeaderValue::from("blocking-query")),
     ];
     let allowed = configured.iter().filter(|(name, _)| is_configurable(name));

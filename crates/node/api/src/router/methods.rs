@@ -4,7 +4,7 @@ use http_server::{Method, Request, Response, StatusCode};
 
 use super::cross_site;
 use super::routes::Path::{Exact, Prefix};
-use super::routes::{Policy, ROUTES, Route, RouteMatch, Verb, below, find_route};
+use super::routes::{Policy, ROUTES, Route, RouteMatch, Verb, below, candidates, find_route};
 
 /// The methods of routes, in the order of the header `Allow`.
 const METHODS: [Method; 4] = [Method::GET, Method::POST, Method::PUT, Method::DELETE];
@@ -53,7 +53,7 @@ impl Allowed {
     /// Collects the methods of the most specific routes.
     fn at(path: &[u8]) -> Self {
         let (mut allowed, mut longest) = (Self::default(), 0);
-        for route in ROUTES {
+        for (_, route) in candidates(path) {
             let length = match route.path {
                 Exact(exact) if path == exact.as_bytes() => usize::MAX,
                 Prefix(prefix) if below(path, prefix).is_some() => prefix.len(),

@@ -2,6 +2,9 @@
 //!
 //! As in Consul 0.7.1, routes match prefixes of the decoded path, and each handler has its methods.
 
+use std::collections::BTreeMap;
+use std::sync::LazyLock;
+
 use http_server::{Method, Request, Response};
 
 use crate::call::{Call, Handler, ResponseFuture};
@@ -363,7 +366,7 @@ pub(super) fn find_route<'a>(method: &Method, path: &'a [u8]) -> RouteMatch<'a> 
     let mut found = RouteMatch::NotFound;
     // A path below a prefix doesn't fall back to a shorter one that is listed later.
     let mut longest = 0;
-    for (index, route) in ROUTES.iter().enumerate() {
+    for (index, route) in candidates(path) {
         let path_param = match route.path {
             Exact(exact) if *path == *exact.as_bytes() => &[],
             Prefix(prefix) if prefix.len() < longest => continue,
@@ -392,10 +395,24 @@ pub(super) fn find_route<'a>(method: &Method, path: &'a [u8]) -> RouteMatch<'a> 
     found
 }
 
+/// Returns the routes that may match a path, with their indexes and in their order: those with its first letter after `/v1/`.
+pub(super) fn candidates(path: &[u8]) -> impl Iterator<Item = (usize, &'static Route)> + use<> {
+    const INITIAL: usize = "/v1/".len();
+    static BY_INITIAL: LazyLock<BTreeMap<u8, Vec<usize>>> = LazyLock::new(|| {
+        let mut groups = BTreeMap::<u8, Vec<usize>>::new();
+        for (index, (_, path)) in endpoints().enumerate() {
+            groups.entry(path.as_bytes()[INITIAL]).or_default().push(index);
+        }
+        groups
+    });
+    let group = path.get(INITIAL).and_then(|initial| BY_INITIAL.get(initial));
+    group.into_iter().flatten().map(|&index| (index, &ROUTES[index]))
+}
+
 /// Returns the rest of a path that begins with the prefix of a route.
 pub(super) fn below<'a>(path: &'a [u8], prefix: &str) -> Option<&'a [u8]> {
     let (start, rest) = path.split_at_checked(prefix.len())?;
-    // Each request meets all routes. They begin alike, so the last byte rules most of them out sooner.
+    // The candidates begin alike, so the last byte rules most of them out sooner.
     (start.last() == prefix.as_bytes().last() && start == prefix.as_bytes()).then_some(rest)
 }
 
@@ -408,5 +425,20 @@ impl Verb {
             Post => method == Method::POST,
             Delete => method == Method::DELETE,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_route_is_a_candidate_for_the_paths_that_it_matches() {
+        for (index, (_, path)) in endpoints().enumerate() {
+            for path in [path, path.trim_end_matches('/'), &format!("{path}name")] {
+                assert!(candidates(path.as_bytes()).any(|(found, _)| found == index), "{path}");
+            }
+        }
+        assert_eq!(candidates(b"/v1/").count(), 0);
     }
 }

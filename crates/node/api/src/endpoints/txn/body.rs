@@ -86,11 +86,14 @@ impl TxnBody {
             // Consul 0.7.1 validates all keys before any verb.
             return Err(if self.keyless.is_empty() { self.errors } else { self.keyless });
         }
-        let keys = self.ops.iter().map(|op| match op {
-            TxnOp::Kv(op) => Some(op.clone()),
+        if self.ops.iter().any(|op| matches!(op, TxnOp::Catalog(..))) {
+            return Ok(Ops::Catalog(self.ops));
+        }
+        let keys = self.ops.into_iter().filter_map(|op| match op {
+            TxnOp::Kv(op) => Some(op),
             TxnOp::Catalog(..) => None,
         });
-        Ok(keys.collect::<Option<_>>().map_or(Ops::Catalog(self.ops), Ops::Keys))
+        Ok(Ops::Keys(keys.collect()))
     }
 
     /// Refuses a transaction with too many operations. `is_large` says whether the request has `?large`.
