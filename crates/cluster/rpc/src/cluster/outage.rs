@@ -13,7 +13,7 @@ use super::lists::Fetched;
 use crate::copies::contact::{Need, is_outage};
 use crate::copies::{Accepted, Copies, Interface, Question, is_behind, lacks_leader};
 use crate::remote::unexpected_response;
-use crate::{CacheControl, Cluster, Consistency, ReadOptions, Subscribed, WithMeta};
+use crate::{CacheControl, Cluster, Consistency, Meta, ReadOptions, Subscribed, WithMeta};
 
 /// How a read wants its response.
 #[derive(Clone, Copy)]
@@ -122,7 +122,13 @@ impl Cluster {
                     copies.contact().wait(need, wait, pin!(self.in_time(fetch))).await
                 };
                 let error = match fetched {
-                    Ok(fetched) => return self.keep(&copies, question, fetched).await,
+                    Ok(fetched) => {
+                        let meta = keep(&copies, question, &fetched);
+                        if !lacks_leader(&meta) {
+                            return Ok(fetched);
+                        }
+                        return Box::pin(self.prefer_newer(&copies, question, fetched, meta)).await;
+                    }
                     Err(error) if accepted.interface.falls_back_after(&error) => error,
                     Err(error) => {
                         copies.note_refusal(question, &error);
@@ -160,36 +166,21 @@ impl Cluster {
         }
     }
 
-    /// Makes an answer of the servers the copy, unless it is that of a server without a leader and the copy is newer.
-    async fn keep(
+    /// Returns the answer of a server without a leader, or the copy if that is newer.
+    async fn prefer_newer(
         &self,
         copies: &Copies,
         question: Question<'_>,
         fetched: Fetched,
+        meta: Meta,
     ) -> Result<Fetched, Error> {
-        let meta = match &fetched {
-            Fetched::Whole(found) => {
-                copies.record(question, found);
-                found.meta
-            }
-            Fetched::Paged(_, _, meta) => {
-                copies.note_long_list(question, meta);
-                *meta
-            }
-            // Its subscription passes each answer to the copies.
-            Fetched::Subscribed(found) => found.meta,
-        };
-        copies.note_reader(question, &meta);
-        if !lacks_leader(&meta) {
-            return Ok(fetched);
-        }
-        let newer = Box::pin(copies.answer(question, meta.index)).await;
+        let newer = copies.answer(question, meta.index).await;
         let old = match (newer, fetched) {
             (Some(copy), _) => copy?,
             (None, Fetched::Whole(found))
                 if question.accepted.interface == Interface::Dns && is_behind(&meta) =>
             {
-                Box::pin(self.leave_out_dead(copies, question, found)).await?
+                self.leave_out_dead(copies, question, found).await?
             }
             (None, fetched) => return Ok(fetched),
         };
@@ -215,4 +206,22 @@ impl Cluster {
         found.response = copies.correct(question, &asked, found.response)?;
         Ok(found)
     }
+}
+
+/// Makes an answer of the servers the copy, unless the copy is newer, and returns its metadata.
+fn keep(copies: &Copies, question: Question<'_>, fetched: &Fetched) -> Meta {
+    let meta = match fetched {
+        Fetched::Whole(found) => {
+            copies.record(question, found);
+            found.meta
+        }
+        Fetched::Paged(_, _, meta) => {
+            copies.note_long_list(question, meta);
+            *meta
+        }
+        // Its subscription passes each answer to the copies.
+        Fetched::Subscribed(found) => found.meta,
+    };
+    copies.note_reader(question, &meta);
+    meta
 }

@@ -3,11 +3,10 @@
 //! One slow or failed read proves nothing, since its cause may be its size or another datacenter. It only starts probes, which
 //! are the cheapest reads. The servers count as silent while none of those is answered.
 
-use std::pin::Pin;
-use std::task::Poll;
+use std::pin::{Pin, pin};
 use std::time::Duration;
 
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, Either, select};
 use futures::stream::{FuturesUnordered, StreamExt as _};
 use locks::watch;
 use model::Error;
@@ -114,16 +113,20 @@ impl Contact {
             self.suspicion.notify_one();
             return Err(self.failure());
         }
-        // A server reads its own state at once. And an error that takes no time needs no probes: each read can afford to try.
-        if let Poll::Ready(result) = futures::poll!(read.as_mut()) {
-            return result;
-        }
-        let Ok(result) = timeout(wait.saturating_add(SLOW), read.as_mut()).await else {
+        let mut has_waited = false;
+        // It is polled only if the read is pending, so an answer that is ready at once needs no timer.
+        let slow = async {
+            has_waited = true;
+            sleep(wait.saturating_add(SLOW)).await;
+        };
+        let Either::Left((result, _)) = select(read.as_mut(), pin!(slow)).await else {
             // Boxed, so that the futures of all other reads don't grow.
             return Box::pin(self.wait_for_slow(need, read)).await;
         };
-        // It takes a server to say that there is no path to a datacenter.
-        if result.as_ref().is_err_and(|it| is_outage(it) && *it.kind() != Error::NoPath) {
+        // An error that takes no time needs no probes: each read can afford to try. And it takes a server to say that there
+        // is no path to a datacenter.
+        let is_suspicious = |error: &Error| is_outage(error) && *error.kind() != Error::NoPath;
+        if has_waited && result.as_ref().is_err_and(is_suspicious) {
             self.suspicion.notify_one();
         }
         result
