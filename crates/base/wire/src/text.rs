@@ -2,10 +2,14 @@
 //!
 //! Values of keys and input for programs are not text files, and keep their bytes.
 
+mod reader;
+
 use std::borrow::Cow;
 use std::io::{self, Read};
 
-use encoding_rs::UTF_8;
+use encoding_rs::{Encoding, UTF_8};
+
+pub use self::reader::Reader;
 
 /// Error of decoding a text file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -26,14 +30,25 @@ pub enum TextError {
 /// If the file has another encoding, or is no text.
 pub fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, TextError> {
     let (text, encoding, is_malformed) = UTF_8.decode(bytes);
-    let line_of = |wanted: char| text.lines().position(|it| it.contains(wanted)).map(|it| it + 1);
-    if let Some(line) = line_of('\0') {
-        return Err(TextError::ZeroByte(line));
-    }
-    if is_malformed && let Some(line) = line_of(char::REPLACEMENT_CHARACTER) {
-        return Err(TextError::Malformed(line, encoding.name()));
-    }
+    check(&text, 1, encoding, is_malformed)?;
     Ok(text)
+}
+
+/// Refuses the decoder's output if it is no text. It begins in the line `first_line` of its file.
+fn check(
+    decoded: &str,
+    first_line: usize,
+    encoding: &'static Encoding,
+    is_malformed: bool,
+) -> Result<(), TextError> {
+    let line_at = |position: usize| first_line + decoded[..position].matches('\n').count();
+    if let Some(position) = decoded.find('\0') {
+        return Err(TextError::ZeroByte(line_at(position)));
+    }
+    if is_malformed && let Some(position) = decoded.find(char::REPLACEMENT_CHARACTER) {
+        return Err(TextError::Malformed(line_at(position), encoding.name()));
+    }
+    Ok(())
 }
 
 /// Decodes a file of ASCII data that has its own checks, such as PEM, and whose comments may be in any encoding.

@@ -2,7 +2,6 @@
 
 mod duplicates;
 mod entries;
-mod text;
 mod writer;
 
 use anyhow::{Result, anyhow};

@@ -9,7 +9,6 @@ use model::VALUE_MAX;
 use serde_json::{Map, Value};
 use wire::text::TextError;
 
-use super::text::TextReader;
 use crate::command::kv::json_array;
 use crate::command::kv::spool::Entry;
 
@@ -28,7 +27,7 @@ const EXPECTED: &str =
 /// # Errors
 /// The first invalid entry, with its number.
 pub(super) fn decode(input: impl Read, mut each: impl FnMut(Entry)) -> Result<()> {
-    let (mut text, mut number) = (TextReader::new(input), 0);
+    let (mut text, mut number) = (wire::text::Reader::new(input), 0);
     let decoded = json_array::for_each(&mut text, EXPECTED, |json: Value| {
         number += 1;
         each(entry(json, number)?);

@@ -1,36 +1,50 @@
-//! Decodes a text file like [`wire::text::decode`], with one piece of it in memory at a time.
+//! Decodes a text file with one piece of it in memory at a time.
+//!
+//! `encoding_rs_io` replaces malformed input without a sign, so it can't tell a damaged file from one that has U+FFFD.
 
+use std::fmt;
 use std::io::{self, Read};
 
 use encoding_rs::{Decoder, UTF_8};
-use wire::text::TextError;
+
+use super::check;
 
 /// The bytes that are decoded at once.
 const PIECE_BYTES: usize = 256 << 10;
 
-/// The text of a file, in UTF-8. The errors are those of the file, and [`TextError`]s.
-pub(super) struct TextReader<R> {
+/// The text of a file that may not fit into memory, in UTF-8.
+///
+/// The errors are those of the file, and the [`TextError`](super::TextError)s of [`decode`](super::decode).
+pub struct Reader<R> {
     input: R,
     /// `None` after the end of the file, and after an error.
     decoder: Option<Decoder>,
     piece: String,
     /// The number of bytes of the piece that were read.
     position: usize,
-    /// The number of line breaks so far.
-    line_breaks: usize,
+    /// The line in which the next piece begins.
+    next_line: usize,
     beginning: String,
 }
 
-impl<R: Read> TextReader<R> {
-    pub(super) fn new(input: R) -> Self {
+/// Leaves out the text, which may be secret.
+impl<R> fmt::Debug for Reader<R> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Reader").finish_non_exhaustive()
+    }
+}
+
+impl<R: Read> Reader<R> {
+    /// Returns a reader at the start of this file.
+    pub fn new(input: R) -> Self {
         // The decoder follows a byte-order mark.
         let decoder = Some(UTF_8.new_decoder());
         let (piece, beginning) = (String::new(), String::new());
-        Self { input, decoder, piece, position: 0, line_breaks: 0, beginning }
+        Self { input, decoder, piece, position: 0, next_line: 1, beginning }
     }
 
     /// Returns the first piece of the text, which is all of a file that a person has written.
-    pub(super) fn beginning(&self) -> &str {
+    pub fn beginning(&self) -> &str {
         &self.beginning
     }
 
@@ -41,15 +55,9 @@ impl<R: Read> TextReader<R> {
         let room = decoder.max_utf8_buffer_length(bytes.len()).expect("a piece is small");
         let mut piece = String::with_capacity(room);
         let (_, _, is_malformed) = decoder.decode_to_string(&bytes, &mut piece, is_last);
-        let line_breaks_before = |end: usize| self.line_breaks + piece[..end].matches('\n').count();
-        if let Some(at) = piece.find('\0') {
-            return Err(io::Error::other(TextError::ZeroByte(line_breaks_before(at) + 1)));
-        }
-        if is_malformed && let Some(at) = piece.find(char::REPLACEMENT_CHARACTER) {
-            let (line, encoding) = (line_breaks_before(at) + 1, decoder.encoding().name());
-            return Err(io::Error::other(TextError::Malformed(line, encoding)));
-        }
-        self.line_breaks = line_breaks_before(piece.len());
+        check(&piece, self.next_line, decoder.encoding(), is_malformed)
+            .map_err(io::Error::other)?;
+        self.next_line += piece.matches('\n').count();
         if self.beginning.is_empty() {
             self.beginning.clone_from(&piece);
         }
@@ -59,7 +67,7 @@ impl<R: Read> TextReader<R> {
     }
 }
 
-impl<R: Read> Read for TextReader<R> {
+impl<R: Read> Read for Reader<R> {
     fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
         while self.position == self.piece.len()
             && let Some(decoder) = self.decoder.take()
@@ -76,6 +84,7 @@ impl<R: Read> Read for TextReader<R> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::text::{TextError, decode};
 
     #[test]
     fn pieces_read_like_the_whole_file() {
@@ -92,9 +101,9 @@ mod tests {
             wide[..wide.len() - 1].to_vec(),
             wide,
         ] {
-            let read = io::read_to_string(TextReader::new(&file[..]));
+            let read = io::read_to_string(Reader::new(&file[..]));
             let read = read.map_err(|error| error.downcast::<TextError>().unwrap());
-            assert!(read == wire::text::decode(&file).map(String::from), "{}", file.len());
+            assert!(read == decode(&file).map(String::from), "{}", file.len());
         }
     }
 }
