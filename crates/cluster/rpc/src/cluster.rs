@@ -180,7 +180,9 @@ impl Cluster {
             return Either::Left(self.read_servers(request, options));
         }
         match self.copies_for(&request, &options) {
-            None if self.deadline.is_none() => Either::Left(self.read_servers(request, options)),
+            None if self.deadline.is_none() && self.exclusion(&request, &options).is_none() => {
+                Either::Left(self.read_servers(request, options))
+            }
             copies => Either::Right(self.read_whole_or_copy(copies, request, options)),
         }
     }

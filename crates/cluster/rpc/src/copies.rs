@@ -8,6 +8,7 @@
 //! | `subject`, `table`, `size` | name, hold and bound the copies |
 //! | `recording` | puts the servers' answers into the table |
 //! | `answering` | finds the copy for a read, and applies the reader's rules |
+//! | `missing` | says why a read has no copy |
 //! | `samples`, `keys` | answer lookups of DNS, and reads of keys |
 //! | `living`, `members` | leave out what the agent knows to be dead |
 //! | `upkeep`, `folders`, `errands`, `file` | work in the background: follow folders, refresh rules, write the file |
@@ -21,6 +22,7 @@ mod folders;
 mod keys;
 mod living;
 mod members;
+mod missing;
 mod recording;
 mod report;
 mod samples;
@@ -46,6 +48,7 @@ pub use self::file::{CopiesFile, fuzz};
 pub use self::folders::{FolderCause, FolderProblem};
 use self::members::Machines;
 pub use self::members::{Member, Presence};
+pub(crate) use self::missing::NoCopy;
 pub use self::report::OldAnswers;
 use self::report::Outage;
 use self::table::Table;

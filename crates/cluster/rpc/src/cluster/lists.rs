@@ -5,7 +5,7 @@ use model::subscription::ListQuery;
 use model::{Error, ReadRequest, ReadResponse, TypedRead};
 use tokio::time::Instant;
 
-use super::outage::Form;
+use super::outage::{Form, with_exclusion};
 use super::{NEVER_WRITTEN, is_paged, typed};
 use crate::pages::{self, Paged, Received};
 use crate::remote::unexpected_response;
@@ -113,7 +113,11 @@ impl Cluster {
         let request = request.into();
         let fetched = match self.copies_for(&request, &options) {
             Some(copies) => self.read_or_copy(copies, request, options, Form::List(cache)).await?,
-            None => self.fetch_list(request, options, cache, false).await?,
+            None => {
+                let exclusion = self.exclusion(&request, &options);
+                let result = self.fetch_list(request, options, cache, false).await;
+                result.map_err(|error| with_exclusion(error, exclusion))?
+            }
         };
         match fetched {
             Fetched::Subscribed(found) => Ok(Listed::Subscribed(found)),

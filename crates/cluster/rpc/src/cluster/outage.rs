@@ -11,7 +11,7 @@ use tokio::time::Instant;
 
 use super::lists::Fetched;
 use crate::copies::contact::{Need, is_outage};
-use crate::copies::{Accepted, Copies, Interface, Question, is_behind, lacks_leader};
+use crate::copies::{Accepted, Copies, Interface, NoCopy, Question, is_behind, lacks_leader};
 use crate::remote::unexpected_response;
 use crate::{CacheControl, Cluster, Consistency, Meta, ReadOptions, Subscribed, WithMeta};
 
@@ -21,6 +21,14 @@ pub(super) enum Form {
     Whole,
     /// From a subscription or in pages, if that is possible.
     List(Option<CacheControl>),
+}
+
+/// Adds the result of [`Cluster::exclusion`] to the error of that read.
+pub(super) fn with_exclusion(error: Error, exclusion: Option<NoCopy>) -> Error {
+    match exclusion {
+        Some(reason) => reason.explain(error, Interface::Http),
+        None => error,
+    }
 }
 
 impl Cluster {
@@ -43,6 +51,16 @@ impl Cluster {
     ) -> Option<Copies> {
         let accepted = self.accepted?;
         self.copies().filter(|copies| copies.concern(request, options, accepted.interface))
+    }
+
+    /// Returns why the copies don't concern a stale read over HTTP, if a setting could change that.
+    pub(super) fn exclusion(&self, request: &ReadRequest, options: &ReadOptions) -> Option<NoCopy> {
+        let accepts_old_data = self.accepted?.interface == Interface::Http
+            && options.consistency == Consistency::Stale;
+        if !accepts_old_data || self.backend.reads_own_state(options) {
+            return None;
+        }
+        self.copies()?.exclusion(request)
     }
 
     /// Waits for a response that any server can give, until the servers count as silent.
@@ -92,7 +110,9 @@ impl Cluster {
     ) -> BoxFuture<'_, Result<WithMeta<ReadResponse>, Error>> {
         Box::pin(async move {
             let Some(copies) = copies else {
-                return self.in_time(pin!(self.read_servers(request, options))).await;
+                let exclusion = self.exclusion(&request, &options);
+                let result = self.in_time(pin!(self.read_servers(request, options))).await;
+                return result.map_err(|error| with_exclusion(error, exclusion));
             };
             match self.read_or_copy(copies, request, options, Form::Whole).await? {
                 Fetched::Whole(found) => Ok(found),
@@ -138,13 +158,14 @@ impl Cluster {
                 // The rare cases are boxed, so that the futures of blocking queries don't grow.
                 let copy = Box::pin(copies.answer(question, 0)).await;
                 let held_until = match &copy {
-                    Some(Ok(copy)) => wait_ends.filter(|_| copy.meta.index <= options.index),
+                    Ok(Ok(copy)) => wait_ends.filter(|_| copy.meta.index <= options.index),
                     // A short outage is no reason to fail a read that has no copy. A DNS client would not wait.
-                    None if accepted.interface == Interface::Http => copies.contact().hold(need),
-                    Some(Err(_)) | None => None,
+                    Err(_) if accepted.interface == Interface::Http => copies.contact().hold(need),
+                    Ok(Err(_)) | Err(_) => None,
                 };
                 let Some(held_until) = held_until.filter(|until| Instant::now() < *until) else {
-                    let copy = copy.unwrap_or(Err(error))?;
+                    let copy =
+                        copy.map_err(|reason| reason.explain(error, accepted.interface))??;
                     copies.note_reader(question, &copy.meta);
                     copies.count_old_answer(question, &copy.meta);
                     return Ok(Fetched::Whole(copy));
@@ -174,7 +195,7 @@ impl Cluster {
         fetched: Fetched,
         meta: Meta,
     ) -> Result<Fetched, Error> {
-        let newer = copies.answer(question, meta.index).await;
+        let newer = copies.answer(question, meta.index).await.ok();
         let old = match (newer, fetched) {
             (Some(copy), _) => copy?,
             (None, Fetched::Whole(found))

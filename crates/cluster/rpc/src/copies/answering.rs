@@ -10,28 +10,34 @@ use super::living::Knowledge;
 use super::samples::{self, Samples, Selection};
 use super::subject::{Key, Subject};
 use super::table::{Content, Entry, Stamp};
-use super::{AGE_MAX, Copies, Question, Rights, age, keys, unix_millis};
+use super::{AGE_MAX, Copies, NoCopy, Question, Rights, age, keys, unix_millis};
 use crate::{Meta, TokenHash, WithMeta};
 
 /// The largest copy that is answered from on the event loop.
 const INLINE_BYTES_MAX: usize = 1 << 20;
 
+/// The response from a copy, or the denial that a server would give.
+pub(super) type Answer = Result<WithMeta<ReadResponse>, Error>;
+
 impl Copies {
-    /// Answers from the newest copy whose index is above `newer_than`; `None` without one that the reader may have.
+    /// Answers from the newest copy whose index is above `newer_than`.
     ///
     /// # Errors
-    /// The denial that a server would give.
+    /// If there is none that the reader may have.
     pub(crate) async fn answer(
         &self,
         question: Question<'_>,
         newer_than: Index,
-    ) -> Option<Result<WithMeta<ReadResponse>, Error>> {
+    ) -> Result<Answer, NoCopy> {
         let Question { request, options, accepted } = question;
-        let rights = self.0.host.rights(&options.token)?;
-        let entry = self.newest(question, &rights)?;
+        let rights = self.0.host.rights(&options.token).ok_or(NoCopy::UnknownToken)?;
+        let Some(entry) = self.newest(question, &rights) else {
+            let is_of_keys = keys::path(request).is_some();
+            return Err(if is_of_keys { NoCopy::FolderNotKept } else { NoCopy::NotKept });
+        };
         let age = age(entry.stamp.time, unix_millis());
         if entry.stamp.index <= newer_than || age >= accepted.age_max.min(AGE_MAX) {
-            return None;
+            return Err(NoCopy::TooOld);
         }
         let is_one_key = matches!(request, ReadRequest::KvGet(_));
         let is_long = (entry.bytes > INLINE_BYTES_MAX && !is_one_key) || options.criteria.is_some();
@@ -42,7 +48,7 @@ impl Copies {
         };
         let found =
             if is_long { scheduler::offload(Priority::Normal, respond).await } else { respond() };
-        Some(found?.map(|WithMeta { response, meta }| WithMeta {
+        Ok(found?.map(|WithMeta { response, meta }| WithMeta {
             response,
             meta: Meta { last_contact: age, is_old: true, ..meta },
         }))
@@ -73,7 +79,7 @@ impl Copies {
         question: Question<'_>,
         entry: &Entry,
         rights: &Rights,
-    ) -> Option<Result<WithMeta<ReadResponse>, Error>> {
+    ) -> Result<Answer, NoCopy> {
         let (request, stamp) = (question.request, entry.stamp);
         if let Some(entries) = entry.content.entries() {
             return keys::answer(request, entries, stamp.index, rights);
@@ -86,14 +92,18 @@ impl Copies {
         if Selection::of(request).is_some() {
             let samples = match &entry.content {
                 Content::Samples(samples) => samples.clone(),
-                list => samples_of_list(request, list.response()?, stamp)?,
+                list => {
+                    let list = list.response().ok_or(NoCopy::NotKept)?;
+                    samples_of_list(request, list, stamp).ok_or(NoCopy::NotKept)?
+                }
             };
             let is_visible = |row: &Endpoint| new_rules.is_none_or(|rules| row.is_visible(rules));
-            let response = self.select(question, &samples, &is_visible)?;
-            return Some(Ok(WithMeta { response, meta }));
+            let response = self.select(question, &samples, &is_visible).ok_or(NoCopy::NotKept)?;
+            return Ok(Ok(WithMeta { response, meta }));
         }
         let knowledge = self.knowledge(&question.options.datacenter);
-        let mut response = narrowed(request, entry.content.response()?, knowledge.as_ref());
+        let copied = entry.content.response().ok_or(NoCopy::NotKept)?;
+        let mut response = narrowed(request, copied, knowledge.as_ref());
         if let Some(rules) = new_rules {
             let had_rows = response.row_count() > 0;
             meta.is_filtered |= response.filter_for(request, rules);
@@ -104,13 +114,13 @@ impl Copies {
                 ReadResponse::NodeLookup(None) | ReadResponse::CatalogNode(None)
             );
             if is_summary || lacks_node || (had_rows && response.row_count() == 0) {
-                return None;
+                return Err(NoCopy::ChangedRights);
             }
         }
         if let Some(knowledge) = knowledge {
-            response = knowledge.leave_out_dead(question, response)?;
+            response = knowledge.leave_out_dead(question, response).ok_or(NoCopy::NothingLeft)?;
         }
-        Some(Ok(WithMeta { response, meta }))
+        Ok(Ok(WithMeta { response, meta }))
     }
 
     /// Answers a lookup from the visible rows of a name; `None` if none is left, or none is known for its type.

@@ -1,15 +1,16 @@
 //! Answers reads of keys from the copy of their folder, as a server would.
 
 use model::{
-    Access, Error, Index, KvEntry, ReadRequest, ReadResponse, Resource, Text, clean_path,
+    Access, Index, KvEntry, ReadRequest, ReadResponse, Resource, Text, clean_path,
     truncate_at_separator,
 };
 
-use super::Rights;
+use super::answering::Answer;
+use super::{NoCopy, Rights};
 use crate::{Meta, WithMeta};
 
 /// Returns the key or the prefix of a read; `None` for any other read.
-fn path(request: &ReadRequest) -> Option<&Text> {
+pub(super) fn path(request: &ReadRequest) -> Option<&Text> {
     match request {
         ReadRequest::KvGet(read) => Some(&read.key),
         ReadRequest::KvList(read) => Some(&read.prefix),
@@ -24,16 +25,18 @@ pub(super) fn cleaned_path(request: &ReadRequest) -> Option<Text> {
     Some(clean_path(path).map_or_else(|| path.clone(), Text::from))
 }
 
-/// Answers from the sorted entries of a folder with this index; `None` if a session holds one of the keys.
+/// Answers from the sorted entries of a folder with this index.
 ///
-/// That session may have ended, and a reader must not take its holder for the leader.
+/// # Errors
+/// If a session holds one of the keys. That session may have ended, and a reader must not take its holder for the leader.
 pub(super) fn answer(
     request: &ReadRequest,
     entries: &[KvEntry],
     index: Index,
     rights: &Rights,
-) -> Option<Result<WithMeta<ReadResponse>, Error>> {
-    let (written, permissions) = (path(request)?, &rights.permissions);
+) -> Result<Answer, NoCopy> {
+    let written = path(request).ok_or(NoCopy::OutsideFolders)?;
+    let permissions = &rights.permissions;
     let is_one_key = matches!(request, ReadRequest::KvGet(_));
     let matching = |path: &Text| {
         let rest = &entries[entries.partition_point(|entry| entry.key() < &path[..])..];
@@ -43,19 +46,23 @@ pub(super) fn answer(
         &rest[..rest.partition_point(matches)]
     };
     // As at a server, a path that isn't clean means itself if there is such a key.
-    let path = if matching(written).is_empty() { cleaned_path(request)? } else { written.clone() };
+    let path = if matching(written).is_empty() {
+        cleaned_path(request).ok_or(NoCopy::OutsideFolders)?
+    } else {
+        written.clone()
+    };
 
     let needed =
         if is_one_key { Some(Access::Read) } else { rights.needs_list.then_some(Access::List) };
     if let Some(Err(denial)) =
         needed.map(|access| permissions.require(Resource::Key, &path, access))
     {
-        return Some(Err(denial));
+        return Ok(Err(denial));
     }
     let mut may_read = permissions.allows_in_order(Resource::Key, Access::Read);
     let visible = Vec::from_iter(matching(&path).iter().filter(|entry| may_read(entry.key())));
     if visible.iter().any(|entry| entry.session().is_some()) {
-        return None;
+        return Err(NoCopy::HeldKey);
     }
 
     let mut meta = Meta { index, ..Meta::default() };
@@ -77,5 +84,5 @@ pub(super) fn answer(
             ReadResponse::KvGet(entry)
         }
     };
-    Some(Ok(WithMeta { response, meta }))
+    Ok(Ok(WithMeta { response, meta }))
 }

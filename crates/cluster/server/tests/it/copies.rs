@@ -53,6 +53,17 @@ async fn value(agent: &Agent, key: &str, token: &str) -> String {
     }
 }
 
+/// Locks a key with a new session.
+async fn lock(env: &Federation, key: &str) {
+    let session = Session { node: "a".into(), ..Session::default() };
+    let CommandResponse::Id(id) = write(env, Command::SessionCreate(Box::new(session))).await
+    else {
+        panic!("no session");
+    };
+    let (verb, key) = (KvVerb::Lock(id), key.into());
+    write(env, Command::Kv(KvOp { verb, key, value: Text::default(), flags: 0 })).await;
+}
+
 fn causes(agent: &Agent) -> Vec<FolderCause> {
     agent.copies.folder_problems().into_iter().map(|problem| problem.cause).collect()
 }
@@ -217,13 +228,7 @@ async fn a_token_for_a_part_of_a_folder_does_not_hide_that_the_rest_ages() {
 #[tokio::test(start_paused = true)]
 async fn a_key_that_a_session_holds_is_never_served_and_fails_its_lists() {
     let env = cluster().await;
-    let session = Session { node: "a".into(), ..Session::default() };
-    let CommandResponse::Id(id) = write(&env, Command::SessionCreate(Box::new(session))).await
-    else {
-        panic!("no session");
-    };
-    let (verb, key) = (KvVerb::Lock(id), "config/db/leader".into());
-    write(&env, Command::Kv(KvOp { verb, key, value: Text::default(), flags: 0 })).await;
+    lock(&env, "config/db/leader").await;
     let agent = Agent::start(&env, settings(None));
     value(&agent, "config/pool", "all").await;
     begin_outage(&env).await;
@@ -241,6 +246,39 @@ async fn a_key_that_a_session_holds_is_never_served_and_fails_its_lists() {
         let keys = KvKeys { prefix: prefix.into(), separator: "/".into() };
         let keys = agent.read(keys, default("all")).await;
         assert_eq!((list.is_ok(), keys.is_ok()), (is_served, is_served), "{prefix}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_error_says_why_a_read_has_no_copy() {
+    let env = cluster().await;
+    lock(&env, "config/leader").await;
+    let agent = Agent::start(&env, settings(None));
+    nodes(&agent, web(false), stale("all")).await;
+    value(&agent, "config/pool", "all").await;
+    begin_outage(&env).await;
+
+    let get = |key: &str| KvGet { key: key.into() };
+    let db = HealthService { service: "db".into(), ..web(false) };
+    let young = Accepted { interface: Interface::Http, age_max: Duration::ZERO };
+    let demanding = agent.cluster.clone().accepting_copies(young);
+    let mut errors = vec![
+        (agent.read(db, stale("all")).await.err(), "none is kept for this token"),
+        (agent.read(web(false), stale("new")).await.err(), "the rights of this token are unknown"),
+        (demanding.read(web(false), stale("all")).await.err(), "too old"),
+        (agent.read(get("config/leader"), default("all")).await.err(), "a session holds"),
+        (agent.read(get("other"), stale("all")).await.err(), "offline.key_prefixes"),
+        (agent.cluster.read(get("other"), stale("all")).await.err(), "offline.key_prefixes"),
+    ];
+    let unexplained = agent.read(get("other"), default("all")).await.unwrap_err();
+    assert!(!unexplained.to_string().contains("copy"), "{unexplained}");
+
+    let agent = agent.restart(&env, Settings { is_off: true, ..settings(None) }).await;
+    errors.push((agent.read(web(false), stale("all")).await.err(), "acl.down_policy"));
+    for (error, reason) in errors {
+        let text = error.expect(reason).to_string();
+        let (_, explanation) = text.split_once("; this agent has no copy").expect(&text);
+        assert!(explanation.contains(reason), "{text}");
     }
 }
 
