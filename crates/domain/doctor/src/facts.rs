@@ -160,8 +160,17 @@ pub struct Security {
     pub plain_http: Vec<String>,
     /// The addresses other than loopback on which it serves DNS, whose queries have no token.
     pub open_dns: Vec<String>,
-    /// Whether the servers don't know its token for DNS.
-    pub is_dns_token_unknown: bool,
+    /// The origin of its token for DNS, if the servers don't know that token.
+    pub unknown_dns_token: Option<TokenOrigin>,
+}
+
+/// Who has given an agent one of its tokens, and so has to replace it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum TokenOrigin {
+    /// The cluster, when the node joined. The agent fetches a new one by itself.
+    Cluster,
+    /// A person, in the settings or over HTTP.
+    Operator,
 }
 
 /// A protection that is off, or a token that is missing.
@@ -181,6 +190,8 @@ pub enum SecurityGap {
     BlindDns,
     /// The agent's token may not write its node.
     NoAgentToken,
+    /// The agent's token is that from joining, and no longer exists.
+    DeletedNodeToken,
 }
 
 /// A server's result in the comparison of states.

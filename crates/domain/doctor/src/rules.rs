@@ -46,7 +46,7 @@ pub fn diagnose_agent(facts: &Agent) -> Vec<Finding> {
     findings.extend(joining::check(&facts.joining));
     findings.extend(servers::availability(facts));
     findings.extend(votes::check(facts));
-    findings.extend(facts.security.is_dns_token_unknown.then(dns::unknown_token));
+    findings.extend(facts.security.unknown_dns_token.map(dns::unknown_token));
     findings.extend(copies::check(&facts.copies));
     findings.extend(servers::logs(facts));
     findings.extend(comparison::check(&facts.states));

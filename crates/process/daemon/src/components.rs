@@ -154,6 +154,7 @@ fn examiner(
             node.network.lan.keyring().is_some(),
             tokens.shared(TokenKind::Dns),
             tokens.shared(TokenKind::Agent),
+            tokens.node_token(),
         ),
     })
 }

@@ -63,6 +63,9 @@ pub(crate) async fn run(
 
     // Become a member of the cluster.
     let mut tokens = TokenStore::open(&settings.acl, data_dir)?;
+    if let Some(node_token) = identity.as_ref().and_then(|identity| identity.node_token()) {
+        tokens.attach_node_token(node_token);
+    }
     let copies_file = outage_copies::file(&settings, identity.as_ref());
     let starting = Box::pin(Node::start(&settings, &tls, identity, &mut tokens, &resources));
     let Some(node) = process.run_slow_step(starting).await else { return Ok(EXIT_STOPPED) };

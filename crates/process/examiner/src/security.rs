@@ -2,7 +2,7 @@
 
 use agent::{Agent, Authorization, SharedToken};
 use config::{Listener, Settings};
-use doctor::facts::{Security, SecurityGap};
+use doctor::facts::{Security, SecurityGap, TokenOrigin};
 use model::{Access, Resource, Text};
 
 use super::timeout::bounded;
@@ -27,6 +27,8 @@ pub struct Protection {
     is_guarded_by_servers: bool,
     dns_token: Option<SharedToken>,
     agent_token: SharedToken,
+    /// The token that the cluster has issued to this node; empty without one.
+    node_token: SharedToken,
 }
 
 impl Protection {
@@ -36,6 +38,7 @@ impl Protection {
         has_gossip_key: bool,
         dns_token: SharedToken,
         agent_token: SharedToken,
+        node_token: SharedToken,
     ) -> Self {
         let tls = &settings.tls;
         let gaps = [
@@ -53,7 +56,7 @@ impl Protection {
             gaps: gaps.into_iter().filter_map(|(is_open, gap)| is_open.then_some(gap)).collect(),
             plain_http: settings.network.http.iter().filter_map(exposed).collect(),
             open_dns: open_dns.map(ToString::to_string).collect(),
-            is_dns_token_unknown: false,
+            unknown_dns_token: None,
         };
         let acl = &settings.acl.server;
         let may_deny = !settings.server.enabled || acl.default_policy == model::DefaultPolicy::Deny;
@@ -62,6 +65,7 @@ impl Protection {
             is_guarded_by_servers: !acl.enforce_version_8 && !acl.datacenter.is_empty() && may_deny,
             dns_token: (!settings.network.dns.is_empty()).then_some(dns_token),
             agent_token,
+            node_token,
         }
     }
 
@@ -91,21 +95,40 @@ impl Protection {
             [(Resource::Service, ANY_NAME, Access::Read), (Resource::Node, ANY_NAME, Access::Read)];
         let open = [(Resource::Key, ANY_NAME, Access::Write)];
         let node = [(Resource::Node, agent.node().as_bytes(), Access::Write)];
+        // A renewal may replace the tokens while the servers judge them.
+        let dns_token = self.dns_token.as_ref().map(SharedToken::get);
+        let dns_origin = dns_token.as_ref().map(|token| self.origin(token));
+        let agent_token = self.agent_token.get();
+        let agent_origin = self.origin(&agent_token);
         let (is_open, sees, writes) = tokio::join!(
             judge(Text::default(), &open),
-            async { judge(self.dns_token.as_ref()?.get(), &dns).await },
-            judge(self.agent_token.get(), &node),
+            async { judge(dns_token?, &dns).await },
+            judge(agent_token, &node),
         );
         let mut facts = self.configured.clone();
         let is_open = is_open == Some(Verdict::Allowed) && !self.is_guarded_by_servers;
         facts.gaps.extend(is_open.then_some(SecurityGap::OpenAccess));
         facts.gaps.extend((sees == Some(Verdict::Denied)).then_some(SecurityGap::BlindDns));
-        facts.is_dns_token_unknown = sees == Some(Verdict::Unknown);
-        facts.gaps.extend(
-            writes
-                .is_some_and(|verdict| verdict != Verdict::Allowed)
-                .then_some(SecurityGap::NoAgentToken),
-        );
+        if sees == Some(Verdict::Unknown) {
+            facts.unknown_dns_token = dns_origin;
+        }
+        match (writes, agent_origin) {
+            (Some(Verdict::Allowed) | None, _) => {}
+            (Some(Verdict::Unknown), TokenOrigin::Cluster) => {
+                facts.gaps.push(SecurityGap::DeletedNodeToken);
+            }
+            (Some(Verdict::Denied | Verdict::Unknown), _) => {
+                facts.gaps.push(SecurityGap::NoAgentToken);
+            }
+        }
         facts
+    }
+
+    fn origin(&self, token: &Text) -> TokenOrigin {
+        if !token.is_empty() && *token == self.node_token.get() {
+            TokenOrigin::Cluster
+        } else {
+            TokenOrigin::Operator
+        }
     }
 }

@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use agent::{SharedToken, TokenKind};
 use anyhow::Context as _;
 use config::settings::AclConfig;
+use model::TokenId;
 use platform::file::{Readers, replace};
 use server::ReplicationToken;
 
@@ -43,6 +44,10 @@ pub struct TokenStore {
     /// The tokens in effect, in the order of [`TokenKind::ALL`].
     shared: [SharedToken; TokenKind::ALL.len()],
     replication: Option<ReplicationToken>,
+    /// The token that the cluster has issued to this node, as it was at the start; empty without one.
+    first_node_token: String,
+    /// Its present form.
+    node_token: SharedToken,
 }
 
 impl fmt::Debug for TokenStore {
@@ -68,6 +73,8 @@ impl TokenStore {
             dir: dir.map(Path::to_owned),
             shared: Default::default(),
             replication: None,
+            first_node_token: String::new(),
+            node_token: SharedToken::default(),
         };
         store.warn_of_overrides();
         store.publish();
@@ -77,6 +84,17 @@ impl TokenStore {
     /// Returns a handle to the token in effect.
     pub fn shared(&self, kind: TokenKind) -> SharedToken {
         self.shared[kind as usize].clone()
+    }
+
+    /// Records which token the cluster has issued to this node.
+    pub fn attach_node_token(&mut self, token: &TokenId) {
+        self.first_node_token = token.0.to_string();
+        self.publish();
+    }
+
+    /// Returns a handle to the node's token, which the agent fetches anew after a deletion. It is empty without one.
+    pub fn node_token(&self) -> SharedToken {
+        self.node_token.clone()
     }
 
     /// Keeps the replication token of a server up to date from now on.
@@ -142,6 +160,7 @@ impl TokenStore {
         for (kind, shared) in TokenKind::ALL.into_iter().zip(&self.shared) {
             shared.set(self.token(kind).into());
         }
+        self.node_token.set(current(&self.replacements, &self.first_node_token).into());
         if let Some(replication) = &self.replication {
             replication.set(self.token(TokenKind::Replication));
         }
@@ -242,7 +261,11 @@ mod tests {
     async fn a_replaced_token_stays_replaced_across_reloads() {
         let mut store = TokenStore::open(&config("a", false), None).unwrap();
         store.set(TokenKind::Dns, "own".into()).await.unwrap();
+        store.attach_node_token(&TokenId("a".into()));
+        let node_token = store.node_token();
+        assert_eq!(node_token.get().to_string(), "a");
         store.replace([("a".to_owned(), "b".to_owned())].into());
+        assert_eq!(node_token.get().to_string(), "b");
         assert_eq!(in_effect(&store), "b,b,,,own,b");
         for on_disk in ["a", "b"] {
             store.reconfigure(&config(on_disk, false));

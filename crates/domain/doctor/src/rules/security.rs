@@ -6,6 +6,10 @@ use crate::Finding;
 use crate::Severity::{Info, Warning};
 use crate::facts::{Agent, Security, SecurityGap};
 
+/// The remedy for a deleted token that the cluster has issued.
+pub(super) const AWAIT_NODE_TOKEN: &str = "The agent fetches a new one by itself, usually within a minute. \
+    If this lasts, see the check `certificate` and the agent's log";
+
 pub(super) fn check(facts: &Security) -> Vec<Finding> {
     let mut findings = Vec::from_iter(facts.gaps.iter().map(|gap| {
         let (message, remedy) = describe(*gap);
@@ -87,6 +91,9 @@ fn describe(gap: SecurityGap) -> (&'static str, &'static str) {
             "this agent's ACL token may not write its node",
             "Set acl.tokens.agent to a token from `consul acl token create -node-identity=NODE:DC`",
         ),
+        SecurityGap::DeletedNodeToken => {
+            ("the ACL token that this agent got by joining no longer exists", AWAIT_NODE_TOKEN)
+        }
     }
 }
 

@@ -390,7 +390,7 @@ fn faults_beside_a_leader() {
                 "WARNING   copies: this agent keeps no current copy of the folder \"a/\" in offline.key_prefixes: it is too large",
             ),
             (
-                |it| it.security.is_dns_token_unknown = true,
+                |it| it.security.unknown_dns_token = Some(crate::facts::TokenOrigin::Operator),
                 "CRITICAL  dns: this agent's DNS lookups fail: its ACL token for DNS no longer exists",
             ),
             (|it| drop(it.servers.pop()), "0 more of 3 voters may fail: s2 does not respond"),
