@@ -1,4 +1,4 @@
-/** Large catalogs and key spaces. */
+/** Large catalogs and key spaces. The benchmarks measure larger ones. */
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
@@ -8,33 +8,33 @@ import { visit } from "./support/user.js";
 
 const agent = await Agent.start();
 
-test("10,000 services scroll and filter with few rows in the document", async (t) => {
-  await seedServices(agent, 10_000);
+test("2,000 services scroll and filter with few rows in the document", async (t) => {
+  await seedServices(agent, 2000);
   const user = await visit(t, agent, "dc1/services");
-  await user.sees("10,001 services");
+  await user.sees("2,001 services");
   await user.press("j", "End");
-  await user.sees("service-09999");
+  await user.sees("service-01999");
   assert.equal(await user.text(":focus"), "consul");
   assert.ok((await user.page.locator("tr").count()) < 50);
-  await user.click("service-09999");
+  await user.click("service-01999");
   await user.sees("1 instance");
   await user.page.goBack();
-  await user.sees("service-09998");
+  await user.sees("service-01998");
   await user.press("/");
-  await user.type("04711");
-  assert.deepEqual(await user.page.locator("tbody a").allInnerTexts(), ["service-04711"]);
+  await user.type("01711");
+  assert.deepEqual(await user.page.locator("tbody a").allInnerTexts(), ["service-01711"]);
 });
 
-test("100,000 keys are listed in parts and searched by the server", async (t) => {
-  await seedKeys(agent, 100_000);
+test("20,000 keys are listed in parts and searched by the server", async (t) => {
+  await seedKeys(agent, 20_000);
   const user = await visit(t, agent, "dc1/kv?key=flat/");
-  await user.sees("Showing 500 of 100,000");
+  await user.sees("Showing 500 of 20,000");
   await user.click("Show more");
-  await user.sees("Showing 5,000 of 100,000");
+  await user.sees("Showing 5,000 of 20,000");
   assert.ok((await user.page.locator("tr").count()) < 50);
-  await user.fill("Search keys in flat/", "98765");
-  await user.click("key-98765");
-  await user.sees("1 match", "value 98765");
+  await user.fill("Search keys in flat/", "18765");
+  await user.click("key-18765");
+  await user.sees("1 match", "value 18765");
 });
 
 test("a service lists all failing checks, and more than 500 passing ones on request", async (t) => {

@@ -326,9 +326,10 @@ async fn a_restore_is_survived() {
         sleep(MINUTE).await;
         assert!(!cluster.holder(KEY).is_empty());
     }
-    sleep(6 * HOUR).await;
+    let hours: u32 = testkit::size(2, 6);
+    sleep(hours * HOUR).await;
     // The restore removed the status entry with the lock, but the store still lists the snapshots.
-    assert_eq!(gaps(&store), [3600; 6]);
+    assert_eq!(gaps(&store), vec![3600; hours as usize]);
     for agent in agents {
         agent.stop().await;
     }
@@ -495,8 +496,9 @@ async fn a_failed_read_back_does_not_fail_the_save() {
         let (cluster, store) = (&fixture.cluster, MemoryStore::new("shelf"));
         store.fail(fault);
         let agent = fixture.start(cluster.client("a"), 1, settings(&[&store]));
-        sleep(5 * HOUR + TAKES).await;
-        assert_eq!(gaps(&store), [3600; 5]);
+        // The fourth snapshot is the first that removes one.
+        sleep(3 * HOUR + TAKES).await;
+        assert_eq!(gaps(&store), [3600; 3]);
         assert_eq!(store.names().len(), 3);
         assert_eq!(cluster.check("a", "Saving Snapshots").unwrap().status, "passing");
         assert_eq!(cluster.check("a", "Verified Restore").unwrap().status, "critical");

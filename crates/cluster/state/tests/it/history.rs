@@ -64,7 +64,7 @@ fn digest(snapshot: &[u8]) -> RecordedDigest {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(64))]
+    #![proptest_config(ProptestConfig::with_cases(testkit::size(24, 64)))]
 
     #[test]
     fn a_snapshot_and_the_later_records_give_each_later_state(

@@ -222,6 +222,8 @@ fn a_forgotten_replica_leaves_only_records_of_the_original() {
 }
 
 proptest! {
+    #![proptest_config(ProptestConfig::with_cases(testkit::size(96, 256)))]
+
     /// Interleaves single pages with writes and restarts, and in half of the cases with restores and rebuilds.
     #[test]
     fn copies_converge_and_only_deletions_delete(

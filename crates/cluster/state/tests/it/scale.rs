@@ -204,21 +204,21 @@ fn wakeups_can_be_delivered_in_portions() {
     assert_eq!(woken(), 10);
 }
 
-/// With work that is quadratic in the rows, this test takes minutes.
+/// With work that is quadratic in the rows, this test takes minutes at its full size.
 #[test]
 fn many_checks_and_services_of_one_node_are_written_and_removed() {
-    const ROWS: usize = 10_000;
+    let rows = testkit::size(2_500, 10_000);
     let mut store = Store::new();
-    for number in 0..ROWS {
+    for number in 0..rows {
         apply(&mut store, instance(HOST, ("web", number), PASSING));
     }
     let mut command = instance(HOST, ("db", 0), PASSING);
     let Command::Register(registration) = &mut command else { unreachable!() };
     let check = registration.checks.remove(0);
-    let checks = (0..ROWS).map(|n| Check { check_id: format!("c{n}").into(), ..check.clone() });
+    let checks = (0..rows).map(|n| Check { check_id: format!("c{n}").into(), ..check.clone() });
     registration.checks.extend(checks);
     apply(&mut store, command);
-    assert_eq!(read(&store, &health("db"))[0].checks.len(), ROWS);
+    assert_eq!(read(&store, &health("db"))[0].checks.len(), rows);
 
     let budget = RowBudget::new(BUDGET);
     store.charge(&instance(HOST, ("db", 0), PASSING), &budget);

@@ -86,8 +86,9 @@ async fn a_failing_new_destination_leaves_the_schedule_of_the_others() {
     let agent = fixture.start(fixture.cluster.client("a"), 2, settings(&[&old, &new]));
     sleep(TAKES).await;
     assert_eq!(statuses(&fixture.cluster), [(); 2].map(|()| Some("critical".to_owned())));
-    sleep(5 * HOUR).await;
-    assert_eq!(gaps(&old), [3600; 5]);
+    let hours: u32 = testkit::size(2, 5);
+    sleep(hours * HOUR).await;
+    assert_eq!(gaps(&old), vec![3600; hours as usize]);
     agent.stop().await;
 }
 
