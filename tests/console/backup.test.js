@@ -157,7 +157,7 @@ test("a second cluster in the store is a second head", async (t) => {
   const rival = await Agent.start({ backup: { allow: [tmpdir()] } });
   await rival.put("operator/backup", { Add: [STORE], Recipients });
   const user = await visit(t, rival, "dc1/backup");
-  await user.sees("Don't count on the backup", "A second head", "Earliest");
+  await user.sees("Don't count on the backup", "A second timeline", "Earliest");
   assert.equal(await user.page.locator(".conflict tbody tr").count(), 2);
   await user.sees("this cluster, up to now", "consul snapshot release -timeline=");
   await user.click(user.page.getByRole("button", { name: "Head" }));

@@ -82,6 +82,12 @@ test("maintenance isn't red, even if its checks fail, and hides no other failure
     await user.sees(/No (problems|failing checks)/, "1 in maintenance");
   };
   await staysCalm();
+  await own.shell("consul status | grep -F '2 (1 down, 0 degraded)'");
+  await user.sees("1 down for maintenance");
+  await user.click("Services");
+  await user.sees(/^Maintenance: /);
+  assert.match(await user.text("tbody tr"), /^down mail /);
+  assert.equal(await user.text(".toggles"), "down 1 degraded 0 passing 1");
   await own.put("agent/maintenance?enable=true");
   await own.put("agent/service/maintenance/mail?enable=false");
   await until(
@@ -93,7 +99,8 @@ test("maintenance isn't red, even if its checks fail, and hides no other failure
 
   await register(own, { Service: "mail", Node: "z", Status: "critical", Output: "no spool" });
   await user.click("Services");
-  await user.sees("no spool", /^down$/);
+  await user.sees("no spool");
+  assert.equal(await user.text("tbody .outage"), "down");
 });
 
 test("versions are releases of this program", async (t) => {

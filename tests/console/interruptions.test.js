@@ -97,6 +97,33 @@ test("a restore that was undone elsewhere offers no second undo", async (t) => {
   await user.sees("The restore of part.snap (all keys) was undone.");
   await offersNoUndo();
 
+  // Another client undoes it: first while the page is closed, then while it is open, and writes again.
+  const restorePart = async (/** @type {string} */ name) => {
+    await user.upload("Restore from file…", name, bytes);
+    await user.click(user.page.getByLabel("Keys with prefix"));
+    await confirm();
+    await user.sees(`Restored ${name}`);
+    return agent.lastChange("undone/a");
+  };
+  const closed = await restorePart("closed.snap");
+  await user.click("Nodes");
+  await agent.put(`history/undo/${closed}`);
+  await agent.setKeys({ "undone/newer": "kept" });
+  await user.click("Backup");
+  await user.sees("The restore of closed.snap (all keys) was undone.");
+  await offersNoUndo();
+
+  const open = await restorePart("open.snap");
+  await user.click("Nodes");
+  // The page asks once when it opens, so only the click can notice this undo.
+  await Promise.all([user.page.waitForResponse(/history\/undo/), user.click("Backup")]);
+  await agent.put(`history/undo/${open}`);
+  await agent.setKeys({ "undone/a": "newest" });
+  await user.click("Undo restore…");
+  await user.sees("The restore of open.snap (all keys) was undone or replaced since.");
+  assert.equal(await user.page.getByRole("dialog").count(), 0);
+  await offersNoUndo();
+
   await user.upload("Restore from file…", "last.snap", bytes);
   await confirm();
   await user.sees("Restored last.snap");

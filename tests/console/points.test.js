@@ -80,7 +80,7 @@ test("the page shows what is proved of the backup, and what is due", async (t) =
   await user.page.route(/v1\/operator\/backup/, (route) => route.fulfill({ json }));
   await user.click("Nodes", "Backup");
   await user.sees("40 objects, 2 unverified, 1 damaged");
-  assert.equal(await user.text(".store .badge.critical"), "Reread");
+  assert.equal(await user.text(".store .badge.critical"), "Integrity check");
 });
 
 test("a preview says what agents will undo, and any restore can be undone from the page", async (t) => {

@@ -1,6 +1,7 @@
 /**
  * A list with a search box and a filter by status, worst first.
- * @typedef {{ key: string, status: import("../lib/health.js").Status, isOutage?: boolean, searchText: string }} StatusRow
+ * @typedef {{ key: string, status: import("../lib/health.js").Status, isOutage?: boolean, isPlanned?: boolean,
+ *   searchText: string }} StatusRow
  */
 
 import { h } from "../lib/dom.js";
@@ -8,7 +9,7 @@ import { matcher, number } from "../lib/format.js";
 import { STATUSES } from "../lib/health.js";
 import { noMatches, searchBox } from "./controls.js";
 import { StableList } from "./stable-list.js";
-import { badge, rowBadge } from "./status.js";
+import { rowBadge } from "./status.js";
 
 /** @type {import("./table.js").Column<Pick<StatusRow, "status" | "isOutage">>} */
 export const STATUS_COLUMN = { title: "Status", width: "136px", slot: "icon", cell: rowBadge };
@@ -35,7 +36,7 @@ export function statusList(page, { things, placeholder, statuses }, draw) {
         h(
           "button",
           { key: status, class: count ? null : "zero", "aria-pressed": String(chosen === status), onclick },
-          badge(status, statuses?.[status]),
+          rowBadge({ status, isPlanned: groups.get(status)?.every((row) => row.isPlanned), label: statuses?.[status] }),
           number(count),
         )
       );

@@ -57,9 +57,12 @@ export function badge(status, label = status) {
   );
 }
 
-/** The badge of a row; a filled one if a service has no healthy instance. @param {{ status: Status, isOutage?: boolean, label?: string }} row */
-export const rowBadge = ({ status, isOutage, label }) =>
-  isOutage ? h("span", "outage", badge(status, "down")) : badge(status, label);
+/**
+ * The badge of a row; a filled one if a service has no healthy instance, and a calm one if maintenance is the cause.
+ * @param {{ status: Status, isOutage?: boolean, isPlanned?: boolean, label?: string }} row
+ */
+export const rowBadge = ({ status, isOutage, isPlanned, label }) =>
+  isOutage ? h("span", "outage", badge(status, "down")) : badge(isPlanned ? "maintenance" : status, label);
 
 /**
  * A card in the colour of a status, whose header begins with its badge.

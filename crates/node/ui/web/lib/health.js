@@ -42,18 +42,19 @@ export const isOut = ({ Status }) => Status !== "passing" && Status !== "warning
 /** Returns whether a check takes all services of its node out of use. @param {Check} check */
 export const failsNode = (check) => !check.ServiceID && isOut(check);
 
+/** Returns whether only maintenance keeps a service from passing. @param {ServiceSummary} service */
+export const isInMaintenance = (service) => statusOf(service.FailingCheck) === "maintenance";
+
 /** Returns whether a service has no healthy instance, and not just by maintenance. @param {ServiceSummary} [service] */
-export const isDown = (service) =>
-  !!service && !service.InstancesHealthy && statusOf(service.FailingCheck) !== "maintenance";
+export const isDown = (service) => !!service && !service.InstancesHealthy && !isInMaintenance(service);
 
-/** The words of `consul status` for a service. @type {Record<Status, string>} */
-export const SERVICE_HEALTH = { critical: "down", warning: "degraded", maintenance: "maintenance", passing: "passing" };
+/** The words of `consul status` for a service. @type {Record<string, string>} */
+export const SERVICE_HEALTH = { critical: "down", warning: "degraded", passing: "passing" };
 
-/** A service with a healthy instance is only degraded, however its other instances fail. @param {ServiceSummary} service @returns {Status} */
-export function serviceStatus(service) {
-  if (isDown(service)) return "critical";
-  const worst = statusOf(service.FailingCheck);
-  return worst === "critical" ? "warning" : worst;
+/** Judges a service as `consul status` does, so maintenance counts too. @param {ServiceSummary} service @returns {Status} */
+export function serviceStatus({ InstancesHealthy, InstancesWarning, InstancesCritical }) {
+  if (!InstancesHealthy) return "critical";
+  return InstancesWarning || InstancesCritical ? "warning" : "passing";
 }
 
 /** Marks the checks of nodes and instances in maintenance, which are expected to fail. @param {Check[]} checks @returns {Check[]} */

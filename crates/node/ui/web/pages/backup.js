@@ -21,7 +21,7 @@ import { ago, clock, duration, number, plural, shellQuote } from "../lib/format.
 import { localTime, parsePoint } from "../lib/history.js";
 import { requires } from "../lib/permissions.js";
 import { saveSnapshot } from "./backup/archive.js";
-import { keptRestores, Restore, undoNotice } from "./backup/restore.js";
+import { followPartialRestore, keptRestores, Restore, undoNotice } from "./backup/restore.js";
 import { explain } from "./history/refusal.js";
 
 /** @type {Record<string, string>} */
@@ -45,6 +45,7 @@ export function open(page) {
   // Only the leader knows the spans. Without one, any server's verdict is shown.
   const leader = page.pollOptional("operator/backup", { stale: undefined });
   const history = page.pollOptional("history/status", { stale: undefined });
+  followPartialRestore(page);
   page.isLoaded = true;
   const choose = (/** @type {File} */ file) => {
     restore = new Restore(page, file, () => (restore = null));
@@ -212,10 +213,13 @@ function proofs({ verdict: { Tests }, store: { Store, Continuous, Reread, Loss }
   return [
     Reread
       ? line(
-          badge(Reread.Damaged ? "critical" : Reread.Unverified || !isConfirmed ? "warning" : "passing", "Reread"),
+          badge(
+            Reread.Damaged ? "critical" : Reread.Unverified || !isConfirmed ? "warning" : "passing",
+            "Integrity check",
+          ),
           `${ago(Reread.Time)}: ${plural(Reread.Objects, "object")}, ${number(Reread.Unverified)} unverified, ${number(Reread.Damaged)} damaged`,
         )
-      : Continuous && line(h("span", "quiet", "No reread of the stored objects is known yet.")),
+      : Continuous && line(h("span", "quiet", "No integrity check of the stored objects is known yet.")),
     untested.length > 0 && line(`Whether ${untested.join(", ")} can write to it is unknown until the upgrade.`),
     Loss && sentence(Loss),
   ];
@@ -334,7 +338,7 @@ function picture({ store, choice, isWorking, history }, spans, rivals) {
   if (newest && history) add("lack", lack, newest.end, now);
   else if (newest) add("unknown", unknown, newest.end, now);
   for (const time of snapshots) add("snapshot", "Snapshot", time);
-  for (const it of rivals) add("fork", "A second head", it.first, it.end);
+  for (const it of rivals) add("fork", "A second timeline", it.first, it.end);
   const legend = new Map(parts.map(([kind, label]) => [label, kind]));
   return h(
     "figure",

@@ -21,9 +21,9 @@ import {
   failsNode,
   healthyShare,
   isDown,
+  isInMaintenance,
   isUnreachable,
   SERVICE_HEALTH,
-  STATUSES,
   serviceStatus,
   statusOf,
   withMaintenance,
@@ -193,15 +193,17 @@ function nodeSummary(page, { NodeCount, Checks }) {
 function serviceSummary(page, services) {
   if (!page.hasLeader) return [number(services.length), "Status unknown"];
   const groups = Object.groupBy(services, serviceStatus);
-  const status = STATUSES.find((candidate) => candidate !== "passing" && groups[candidate]);
   const failing = [
     groups.critical && `${number(groups.critical.length)} ${SERVICE_HEALTH.critical}`,
     groups.warning && `${number(groups.warning.length)} ${SERVICE_HEALTH.warning}`,
   ];
-  // The line has one colour, so it names maintenance only while nothing fails.
-  const counts =
-    failing.filter(Boolean).join(", ") || (groups.maintenance && `${number(groups.maintenance.length)} in maintenance`);
-  return [number(services.length), counts || (page.isFiltered ? "Others may be hidden" : "All passing"), status];
+  const counts = failing.filter(Boolean).join(", ");
+  const count = number(services.length);
+  if (!counts) return [count, page.isFiltered ? "Others may be hidden" : "All passing"];
+  const unplanned = services.filter((service) => serviceStatus(service) !== "passing" && !isInMaintenance(service));
+  // The line has one colour, so it names maintenance only while nothing else fails.
+  if (!unplanned.length) return [count, `${counts} for maintenance`, "maintenance"];
+  return [count, counts, unplanned.some(isDown) ? "critical" : "warning"];
 }
 
 /** @param {Page} page @param {import("../lib/backup.js").Verdict} verdict @returns {Summary} */
@@ -333,7 +335,7 @@ class Timeline {
     // A service also dies without a change of its checks: with its node, or when an instance is removed.
     const isLast = service && this.events.find((it) => it.service === service) === event;
     const isOutdated = isLast && status === "passing" && !present?.InstancesHealthy;
-    const fate = present ? (isDown(present) ? "down" : "in maintenance") : "gone";
+    const fate = present ? (isDown(present) ? "down" : "down for maintenance") : "gone";
     const causes = (this.#causes.get(first.Index) ?? []).filter(
       ({ Index, Time }) => Index > previous && Date.parse(first.Time) - Date.parse(Time) < CAUSE_AGE_MAX_MS,
     );

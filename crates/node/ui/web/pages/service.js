@@ -73,7 +73,7 @@ export function open(page) {
       all.every((row) => row.checks.some(isOut)) &&
       (all.some((row) => row.status === "critical")
         ? notice("critical", "The service is down. No instance is healthy.")
-        : notice("info", "No instance is healthy.")),
+        : notice("info", "The service is down for maintenance. No instance is healthy.")),
     history.links("Instances"),
     history.view({ service: name }) ??
       (all.length

@@ -12,7 +12,16 @@ import { STATUS_COLUMN, statusList } from "../components/status-list.js";
 import { table } from "../components/table.js";
 import { ADDRESSES_INTERVAL_MS, mayBeAddress, readAddresses } from "../lib/addresses.js";
 import { abridge, plural } from "../lib/format.js";
-import { healthyShare, isDown, rank, SERVICE_HEALTH, serviceStatus, statusOf, withMaintenance } from "../lib/health.js";
+import {
+  healthyShare,
+  isDown,
+  isInMaintenance,
+  rank,
+  SERVICE_HEALTH,
+  serviceStatus,
+  statusOf,
+  withMaintenance,
+} from "../lib/health.js";
 
 /** @param {import("../lib/page.js").Page} page */
 export function open(page) {
@@ -29,7 +38,14 @@ export function open(page) {
         status: serviceStatus(service),
         label: SERVICE_HEALTH[serviceStatus(service)],
         isOutage: isDown(service),
-        searchText: [service.Name, service.Tags, service.Nodes, addresses.get(service.Name)?.map((it) => it.address)]
+        isPlanned: isInMaintenance(service),
+        searchText: [
+          service.Name,
+          service.Tags,
+          service.Nodes,
+          addresses.get(service.Name)?.map((it) => it.address),
+          isInMaintenance(service) ? "maintenance" : "",
+        ]
           .join(" ")
           .toLowerCase(),
         service,

@@ -3,10 +3,12 @@
  *
  * @import { Page } from "../../lib/page.js"
  * @import { HistoryStatus } from "../backup.js"
+ * @import { Plan } from "../history/revert.js"
  * @import { Changes, Consent, Findings, Part } from "./archive.js"
  * @typedef {{ file: File, part: Part, source: string, isRestored: boolean, isDownloaded: boolean,
- *   isUndone: boolean, index: number, isKept: boolean }} Backup `index` is that of the restore, or 0 if that is unknown.
- *   `isKept` if the servers keep the replaced state too
+ *   isUndone: boolean, index: number, isKept: boolean, remains?: Plan }} Backup `index` is that of the restore, or 0 if
+ *   that is unknown. `isKept` if the servers keep the replaced state too. `remains` is what their undo of a partial
+ *   restore would still write
  * @typedef {{ Index: number, Time: string, LaterWrites: number }} KeptRestore
  */
 
@@ -27,13 +29,15 @@ import { focus, h, redraw } from "../../lib/dom.js";
 import { number, plural, size, visibleName } from "../../lib/format.js";
 import { requires } from "../../lib/permissions.js";
 import { moment } from "../history/line.js";
-import { openUndoRestore } from "../history/revert.js";
+import { openUndoRestore, total } from "../history/revert.js";
 import { checkFile, checkPreview, compare, errorNotice, restoreArchive, review, verifiedBackup } from "./archive.js";
 import { fateNote, fateOf, heldKeysNote, OWNERSHIP, readAgents } from "./lasting.js";
 
 const CATALOG_KINDS = ["Nodes", "Services", "Checks"];
 const NAMES_MAX = 200;
 const TOKENS_MAX = 20;
+/** A dry run reads all changes of the restore, so it is repeated rarely. */
+const REMAINS_INTERVAL_MS = 60_000;
 const SIGNS = /** @type {const} */ ([
   ["Removed", "-", "delete"],
   ["Changed", "~", "update"],
@@ -60,8 +64,31 @@ function partLabel({ only = "", "kv-prefix": prefix }) {
  */
 const backups = new Map();
 
+/** Says that nothing of a restore is left to undo, or returns null. @param {Backup} backup */
+function undoneText({ isUndone, remains }) {
+  if (isUndone) return "was undone.";
+  if (!remains || total(remains) > 0) return null;
+  return remains.Skipped > 0 ? "was undone or replaced since." : "was undone.";
+}
+
 /** Returns whether an undo would be impossible without this tab. @param {Backup} backup */
-const isOnlyCopy = (backup) => !backup.isDownloaded && !backup.isKept && !backup.isUndone;
+const isOnlyCopy = (backup) => !backup.isDownloaded && !backup.isKept && !undoneText(backup);
+
+/**
+ * Asks the servers which objects still have the version that the last restore has written, if that was a partial one.
+ * Their history knows that whoever has undone it. Without an answer the undo stays on offer, with its preview.
+ * @param {Page} page
+ */
+async function readRemains(page) {
+  const backup = backups.get(page.dc);
+  if (!backup?.part.only || !backup.index || backup.isUndone) return;
+  const query = { "dry-run": "", "skip-changed": "", stale: undefined };
+  const result = await page.read(`history/undo/${backup.index}`, query, { method: "PUT" }).catch(() => null);
+  if (!page.signal.aborted) backup.remains = result?.data;
+}
+
+/** @param {Page} page */
+export const followPartialRestore = (page) => page.poll(() => readRemains(page), REMAINS_INTERVAL_MS);
 
 addEventListener("beforeunload", (event) => {
   if ([...backups.values()].some(isOnlyCopy)) event.preventDefault();
@@ -343,10 +370,12 @@ export function undoNotice(page, history) {
   const backup = backups.get(page.dc);
   if (!backup) return null;
   const { file, part, source, isRestored, index, isKept } = backup;
-  const fate = backup.isUndone ? "was undone." : laterRestore(page, history, index);
+  const fate = undoneText(backup) ?? laterRestore(page, history, index);
   if (fate) return notice("info", h("span", null, `The restore of ${source} `, fate), downloadButton(backup));
   const undo = async () => {
     if (isKept) return openUndoRestore(page, index);
+    await readRemains(page);
+    if (undoneText(backup)) return;
     const agents = await readAgents(page);
     let changes = await compare(page, file, part);
     openForm({

@@ -37,8 +37,8 @@ const REASONS = {
   unsupported: "the servers don't undo objects of their kind",
 };
 
-/** @param {Plan} plan */
-const total = (plan) => plan.Created + plan.Changed + plan.Deleted;
+/** Counts the objects that a plan writes. @param {Plan} plan */
+export const total = (plan) => plan.Created + plan.Changed + plan.Deleted;
 
 /** @param {Plan} plan */
 const counts = ({ Created, Changed, Deleted }) =>
@@ -176,9 +176,6 @@ class DryRun {
   }
 }
 
-/** Tells the page Backup, which may offer the undo of the same write. @param {Page} page @param {number} index */
-const announceUndo = ({ dc }, index) => dispatchEvent(new CustomEvent("undo", { detail: { dc, index } }));
-
 /** Reverses all changes of a record. @param {Page} page @param {number} index @param {Map<string, string>} names */
 export function openUndo(page, index, names, verb = "Undo") {
   const run = new DryRun(page, `history/undo/${index}`, {}, names);
@@ -192,7 +189,7 @@ export function openUndo(page, index, names, verb = "Undo") {
     ),
     run.conflict && conflictView(run, run.conflict),
   ];
-  run.open(`${verb} index ${index}?`, verb, intro, `Undid index ${index}`, () => announceUndo(page, index));
+  run.open(`${verb} index ${index}?`, verb, intro, `Undid index ${index}`);
 }
 
 /** Brings back the state before the restore of a whole snapshot. @param {Page} page @param {number} index */
@@ -210,9 +207,9 @@ export async function openUndoRestore(page, index) {
       run.option("Don't keep the current state, so that this is final", "no-undo"),
     ];
   };
-  run.open(`Undo the restore at index ${index}?`, "Undo restore", intro, "Restore undone", () =>
-    announceUndo(page, index),
-  );
+  // The page Backup may offer the undo of the same restore.
+  const announce = () => dispatchEvent(new CustomEvent("undo", { detail: { dc: page.dc, index } }));
+  run.open(`Undo the restore at index ${index}?`, "Undo restore", intro, "Restore undone", announce);
 }
 
 /** @param {DryRun} run @param {Refusal} conflict */
