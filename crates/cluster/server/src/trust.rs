@@ -266,7 +266,7 @@ fn cluster<'a>(local: &LocalServer, table: &'a TrustTable) -> Result<&'a Cluster
     let cluster = table.cluster().filter(|_| local.config.trust.is_enrolled);
     cluster.ok_or_else(|| {
         Error::invalid(
-            "join tokens need a cluster that 'consul setup', -init or a join token has founded",
+            "join tokens need a cluster that 'consul setup', -init or a join token has created",
         )
     })
 }

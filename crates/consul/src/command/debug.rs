@@ -42,7 +42,7 @@ pub(super) const SYNTAX: Syntax = Syntax {
     arguments: &[],
     summary: "Record an archive for a support ticket",
     about: "Record an agent's metrics and log, and archive them with its settings, the cluster's state, and a profile of CPU \
-            time by endpoint, RPC, command and background duty. Secrets are removed; names and addresses remain. An \
+            time by endpoint, RPC, command and background task. Secrets are removed; names and addresses remain. An \
             interrupt ends the recording early. If a part fails, the others are still saved, and the exit status is 2.",
     example: "consul debug\nconsul debug -duration=5m -capture=metrics -capture=logs -output=ticket",
     flags: &[DebugFlags::TABLE, output::FORMAT, http::AGENT],

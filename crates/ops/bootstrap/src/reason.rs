@@ -62,7 +62,7 @@ pub enum Reason {
     NoVoters,
     #[error("{node} has voters = {theirs}, and this server has {own}; give all servers the same")]
     OtherVoters { node: String, theirs: usize, own: usize },
-    #[error("{0} is founding or recovering the cluster")]
+    #[error("{0} is creating or recovering the cluster")]
     Claimed(String),
     #[error(
         "this server has promised itself to an attempt of {0}, which doesn't respond; if that server is gone, \
@@ -75,7 +75,7 @@ pub enum Reason {
     HeartbeatIsDue,
     #[error("client agents may still report a cluster")]
     Listening,
-    #[error("{met} of {voters} servers have met, and a founding needs them all")]
+    #[error("{met} of {voters} servers have met, and a new cluster needs them all")]
     TooFewToFound { met: usize, voters: usize },
     #[error(
         "{met} of {voters} servers have met, of which {empty} are empty; a recovery needs them all and a replacement \
@@ -97,7 +97,7 @@ pub enum Reason {
     )]
     NoSuccessor(String),
     #[error(
-        "no store has a backup, and the join token may not found a cluster (any more); mount the store, or for a new \
+        "no store has a backup, and the join token may not create a cluster (any more); mount the store, or for a new \
          cluster run 'consul setup secrets' again"
     )]
     MayNotFound,

@@ -365,7 +365,7 @@ impl<'a> Driver<'a> {
             return Ok(Executed::Ended(End::NeedsAttention));
         }
         let remedy = if (self.run.goal, wait) == (Goal::Back, &Wait::Leader) {
-            "\nIf the quorum is lost for good, run 'consul snapshot save -stale' at the last leader or another survivor, and name the file with -snapshot."
+            "\nIf the quorum is lost for good, run 'consul snapshot save -stale' at the last leader or another remaining server, and name the file with -snapshot."
         } else {
             ""
         };

@@ -19,7 +19,7 @@ async fn ask(cluster: &Cluster, token: Text) -> Result<(Backup, Vec<String>), Er
     let options = OperateOptions { token, ..OperateOptions::default() };
     let response = cluster.operate(operation::Backup(Box::new(Request::Status)), options).await?;
     let Response::Status(status) = *response else {
-        return Err(Error::Internal("the leader has sent no verdict".to_owned()));
+        return Err(Error::Internal("the leader has sent no backup status".to_owned()));
     };
     let mut destinations = Vec::new();
     for destination in &status.destinations {

@@ -162,17 +162,17 @@ fn conclude(facts: &Facts) -> Result<()> {
              operator recover' there. For a copy of it, add -clone"
         ),
         (Decision::Wait(Reason::Stranger(address)), _) => format!(
-            "no cluster is founded, because a server is running at {address}, one of the join addresses. To replace a \
+            "no cluster is created, because a server is running at {address}, one of the join addresses. To replace a \
              server of that cluster, join it instead, with a token from 'consul join-token create -server'; for a second \
              cluster, remove the address"
         ),
         (Decision::Wait(reason @ Reason::HasBackup(_)), _) => format!(
-            "no cluster is founded, because {reason}. To replace a server of that cluster, join it with a token from \
+            "no cluster is created, because {reason}. To replace a server of that cluster, join it with a token from \
              'consul join-token create -server'; to rebuild it, use 'consul setup restore' or -restore; for a second \
              cluster, choose another store"
         ),
         (Decision::Wait(reason), Some(Command::Init)) => {
-            format!("no cluster is founded, because {reason}")
+            format!("no cluster is created, because {reason}")
         }
         (Decision::Wait(Reason::Unreadable { store, cause }), _) => format!(
             "the rebuild is refused: the cluster may be running, since its heartbeat in {store} can't be read: {cause}. If \

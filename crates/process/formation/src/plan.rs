@@ -124,7 +124,7 @@ pub(crate) fn explain_failure(reason: &Reason) -> String {
 /// Returns what an action does, in one sentence.
 pub(crate) fn describe(node: &str, source: Option<&Source>) -> String {
     match source {
-        None => format!("{node} founds the cluster"),
+        None => format!("{node} creates the cluster"),
         Some(Source::Survivor) => format!("{node} recovers the cluster from its own log"),
         Some(Source::Store(store)) => format!("{node} recovers the cluster from {store}"),
     }

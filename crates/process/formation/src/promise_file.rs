@@ -44,7 +44,10 @@ impl PromiseFile {
             read => read.and_then(|bytes| Ok(Some(serde_json::from_slice::<Promise>(&bytes)?))),
         };
         let found = found.with_context(|| {
-            format!("reading {}; remove it if no founding or recovery is running", path.display())
+            format!(
+                "reading {}; remove it if no server is creating or recovering the cluster",
+                path.display()
+            )
         })?;
         let is_suspended = found.as_ref().is_some_and(|promise| promise.stage.suspends_raft());
         Ok(Self { dir: dir.to_owned(), found, is_suspended: Arc::new(is_suspended.into()) })

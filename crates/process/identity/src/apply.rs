@@ -225,7 +225,7 @@ async fn has_same_origin(strangers: &[SocketAddr], roots: &Roots, name: &str) ->
 fn founded_anew(settings: &Settings) -> String {
     let directory = Directory::of(&settings.node.data_dir.clone().unwrap_or_default());
     format!(
-        "the servers in reach have a cluster that was founded anew from the same secrets, or rebuilt from before a rotation of \
+        "the servers in reach have a cluster that was created anew from the same secrets, or rebuilt from before a rotation of \
          the authority. This agent stays with its own cluster, and keeps its copies. Recover that one from its backup; or, to \
          join the other, stop the agent and remove {}",
         directory.to_discard(settings.server.enabled).display()

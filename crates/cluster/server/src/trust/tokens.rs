@@ -41,7 +41,7 @@ fn of_primary<'a>(
     }
     table.cluster().filter(|_| local.config.trust.is_enrolled).ok_or_else(|| {
         Error::invalid(
-            "only a cluster that 'consul setup', -init or a join token has founded has this token",
+            "only a cluster that 'consul setup', -init or a join token has created has this token",
         )
     })
 }

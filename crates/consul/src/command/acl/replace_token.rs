@@ -19,7 +19,7 @@ pub(crate) const SYNTAX: Syntax = Syntax {
         Argument::word("admin | replication DATACENTER").with_choices(&["admin", "replication"])
     ],
     summary: "Replace the admin token, or a replication token",
-    about: "Replace a token of a cluster that 'consul setup', -init or a join token has founded, and delete the old one. The new \
+    about: "Replace a token of a cluster that 'consul setup', -init or a join token has created, and delete the old one. The new \
             admin token is printed, and servers that have admin.env write it there. A new replication token is sent to \
             its datacenter. To replace the token of a node, delete it: the agent fetches another.",
     example: "consul acl replace-token admin\nconsul acl replace-token replication dc2",

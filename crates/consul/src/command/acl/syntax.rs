@@ -375,7 +375,7 @@ pub(super) const WHY: Syntax = Syntax {
     summary: "Explain why a token allows or denies an action",
     about: "Show the rule that decides an action and, if it is denied, the smallest policy that would allow it. RESOURCE is kv, \
             service, node, session, agent, event or query with a NAME, or keyring, operator or acl. ACCESS is read or write, \
-            and for kv also list, or write-prefix for the deletion of a tree. The exit status is 0 for either verdict.",
+            and for kv also list, or write-prefix for the deletion of a tree. The exit status is 0 for a denial too.",
     example: "consul acl why -accessor-id=6a12 kv write app/x\n\
               consul acl why -accessor-id=6a12 kv write-prefix app/",
     flags: calling![Accessor::TABLE],

@@ -31,9 +31,9 @@ pub(crate) const SYNTAX: Syntax = Syntax {
     name: "operator recover",
     arguments: &[Argument::name("[SERVER...]")],
     summary: "Recover a cluster that has lost most or all of its servers",
-    about: "Ask a running server for the survivors and the stores of the backup, and show how far each is. After one \
-            question, recover from the most complete, and wait until the server serves. Writes that only the lost \
-            servers have are lost. It needs operator write; at an empty server, the recovery key instead.\n\n\
+    about: "Ask a running server for the remaining servers and the stores of the backup, and show how far each is. \
+            After one question, recover from the most complete, and wait until the server serves. Writes that only the \
+            lost servers have are lost. It needs operator write; at an empty server, the recovery key instead.\n\n\
             With -data-dir, show the members in the data directory of a stopped server, where its log ends, and whether \
             it lacks writes that the backup has. With the names or addresses of the servers that remain, also write \
             raft/peers.json, which makes them the only members at the next start.",

@@ -31,7 +31,7 @@ pub(crate) const SYNTAX: Syntax = Syntax {
     about: "Check this machine, join with the token in a file or on standard input, write setup.hcl, start the service, and \
             wait until it is ready. The token says whether the agent is a server, and where the servers are.\n\n\
             A lasting token, such as those of 'consul setup secrets', is copied into the configuration directory, and the \
-            agent founds, joins or recovers the cluster by itself. So run the same command on all servers at once. Only such \
+            agent creates, joins or recovers the cluster by itself. So run the same command on all servers at once. Only such \
             a token takes the flags from -voters to -wait. Repeat the command to change them or the token; it then restarts \
             the service.",
     example: "consul setup join client.token\n\

@@ -21,9 +21,9 @@ pub(crate) const STATUS: Syntax = Syntax {
     name: "snapshot status",
     arguments: &[],
     summary: "Show whether a disaster would be survived",
-    about: "Show the servers' verdict on each destination of their own backup and of snapshot agents. Without a \
+    about: "Show the state of each store of the servers' backup and of snapshot agents. Without a \
             leader, also read the stores, and show whether the answering server lacks writes that they have.\n\n\
-            The exit status is 0 if every destination is up to date and nothing is wrong, 2 if not, and 1 if the servers \
+            The exit status is 0 if every store is up to date and nothing is wrong, 2 if not, and 1 if the servers \
             can't be asked.",
     example: "consul snapshot status",
     flags: &[output::FORMAT, http::STALE, http::DATACENTER, http::AGENT],
@@ -49,7 +49,7 @@ pub(crate) fn status(parsed: &Parsed, console: &mut Console<'_>) -> Result<Statu
         }
         if matches!(status, Err(client::Error::Unexpected { code: 404, .. })) {
             bail!(
-                "This agent has no verdict on backups, as is usual for HashiCorp's Consul. Check the store with \
+                "This agent reports no backup status, as is usual for HashiCorp's Consul. Check the store with \
                  'consul snapshot list' and 'consul snapshot rehearse'"
             );
         }
@@ -173,7 +173,7 @@ fn print(status: &BackupStatus, console: &mut Console<'_>) {
         say(
             console,
             &format!(
-                "Last reread:    {at}, {store}: {objects} objects, {unverified} unverified, {damaged} damaged"
+                "Last checked:   {at}, {store}: {objects} objects, {unverified} unverified, {damaged} damaged"
             ),
         );
     }

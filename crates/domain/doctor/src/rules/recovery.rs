@@ -36,7 +36,7 @@ fn problems(facts: &Agent) -> Vec<Finding> {
         }
     }
     let remedy = if leader::is_missing(facts) {
-        "To see the survivors and the stores, and to decide yourself, run `consul operator recover` there"
+        "To see the remaining servers and the stores, and to decide yourself, run `consul operator recover` there"
     } else {
         "Correct that now, before a recovery depends on it"
     };

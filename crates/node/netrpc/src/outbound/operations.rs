@@ -89,7 +89,7 @@ pub(super) async fn operate(
             return Err(server.unsupported("records of recoveries"));
         }
         Operation::Limits => return Err(server.unsupported("limits of lanes")),
-        Operation::Backup(_) => return Err(server.unsupported("verdicts on backups")),
+        Operation::Backup(_) => return Err(server.unsupported("reports on backups")),
         Operation::RunExternalChecks(_) | Operation::UnattendedChecks => {
             return Err(server.unsupported("runners of external checks"));
         }
