@@ -28,6 +28,14 @@ pub fn cargo(words: &[&str]) -> Command {
     command
 }
 
+/// Returns a command that builds and runs the program of the crate `drills`, with the arguments that are added to it.
+pub(crate) fn drills() -> Command {
+    let mut command =
+        cargo(&["run", "--quiet", "--release", "--package", "drills", "--manifest-path"]);
+    command.arg(root().join("Cargo.toml")).arg("--");
+    command
+}
+
 /// Removes the variables that `cargo run` sets for this package. Build scripts of an inner cargo would see them as a
 /// changed environment and run again.
 pub(crate) fn remove_package_variables(command: &mut Command) {

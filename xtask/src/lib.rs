@@ -30,7 +30,7 @@ use anyhow::Result;
 use arguments::{Arguments, UsageError};
 
 pub use self::console::{install_packages, node};
-pub use self::package::build_for_host;
+pub use self::package::{build_for_host, built_for_host};
 
 /// The function of a command.
 pub type Run = fn(Arguments) -> Result<()>;
@@ -98,7 +98,7 @@ const COMMANDS: &[Command] = &[
     Command {
         name: "package",
         operands: "[deb | rpm | tar | image]… [--target TRIPLE] [--binary PATH] [--host-binary PATH] [--output DIRECTORY] [--quick]",
-        about: "make packages and the container image in target/packages; requires Debian's tools and rpmbuild; --host-binary: the same release for this machine, which prints the man pages for another target; --quick: compress lightly",
+        about: "make packages and the container image in target/packages; requires Debian's tools, rpmbuild and rustup's llvm-tools; --host-binary: the same release for this machine, which prints the man pages for another target; --quick: compress lightly",
         run: package::package,
     },
     Command {
@@ -106,6 +106,13 @@ const COMMANDS: &[Command] = &[
         operands: "--key FILE [--passphrase-file FILE] [--target TRIPLE]… [--binary PATH]… [--output DIRECTORY] [--quick]",
         about: "make the folder to upload, in target/consul-rs-VERSION: all packages, their bills of materials, checksums and an apt repository; requires what package does, apt-utils and gnupg; --key: the secret OpenPGP key that signs them; --target: a platform besides this machine's; --binary: use this program for its platform instead of building one; --quick: compress lightly",
         run: package::release::release,
+    },
+    #[cfg(target_os = "linux")]
+    Command {
+        name: "train",
+        operands: "--binary PATH [--counts DIRECTORY]",
+        about: "run the work whose profile guides the build of the packages, on a plain and on a production cluster; --counts: where the agents of an instrumented program must write their counts",
+        run: in_drills,
     },
     Command {
         name: "sim",
@@ -212,9 +219,8 @@ const COMMANDS: &[Command] = &[
 fn in_drills(_: Arguments) -> Result<()> {
     use std::os::unix::process::CommandExt as _;
 
-    let mut drills =
-        cargo::cargo(&["run", "--quiet", "--release", "--package", "drills", "--manifest-path"]);
-    drills.arg(cargo::root().join("Cargo.toml")).arg("--").args(std::env::args_os().skip(1));
+    let mut drills = cargo::drills();
+    drills.args(std::env::args_os().skip(1));
     Err(anyhow::Error::new(drills.current_dir(std::env::current_dir()?).exec())
         .context("starting cargo"))
 }

@@ -5,6 +5,7 @@
 
 mod contents;
 mod formats;
+mod guided;
 mod image;
 pub(crate) mod licenses;
 mod man;
@@ -19,7 +20,7 @@ use std::process::Command;
 use anyhow::{Context, Result, ensure};
 
 use crate::arguments::{Arguments, unknown_name};
-use crate::cargo::{cargo, output, root, run};
+use crate::cargo::{cargo, output, root, run, target_dir};
 use crate::steps::Steps;
 use contents::Contents;
 use target::Target;
@@ -119,21 +120,47 @@ fn build(target: Target) -> Result<PathBuf> {
     );
     println!("== building for {triple}");
     let commit = git(&["describe", "--always", "--dirty", "--abbrev=10", "--exclude=*"]);
-    let directory = std::env::var_os("CARGO_TARGET_DIR").unwrap_or_else(|| "target".into());
-    let mut directory = root().join(directory);
-    let mut command = cargo(&["build", "--profile", "dist", "-p", "consul", "--locked"]);
-    command.arg("--target-dir").arg(&directory).env("BUILD_COMMIT", commit.unwrap_or_default());
-    if !target.is_host() {
-        command.args(["--target", triple]).envs(cross_linker(target));
-        directory.push(triple);
+    let commit = commit.unwrap_or_default();
+    let program = built_program(target);
+    if guided::is_possible(target) {
+        guided::build(target, &commit, &program)?;
+    } else {
+        let mut command = dist_build(&target_dir());
+        if !target.is_host() {
+            command.args(["--target", triple]).envs(cross_linker(target));
+        }
+        run(command.env("BUILD_COMMIT", commit))?;
     }
-    run(&mut command)?;
-    Ok(directory.join("dist/consul"))
+    Ok(program)
+}
+
+/// Returns the command that builds the program with the profile `dist` in a build directory.
+fn dist_build(directory: &Path) -> Command {
+    let mut command = cargo(&["build", "--profile", "dist", "-p", "consul", "--locked"]);
+    command.arg("--target-dir").arg(directory);
+    command
+}
+
+/// Returns where [`build`] leaves the program.
+fn built_program(target: Target) -> PathBuf {
+    let directory = if guided::is_possible(target) {
+        guided::directory().join(target.triple)
+    } else if target.is_host() {
+        target_dir()
+    } else {
+        target_dir().join(target.triple)
+    };
+    directory.join("dist/consul")
 }
 
 /// Builds the program as it is packaged for this machine, and returns its path.
 pub fn build_for_host() -> Result<PathBuf> {
     build(Target::host()?)
+}
+
+/// Returns the path of the program that [`build_for_host`] has built last.
+pub fn built_for_host() -> Result<PathBuf> {
+    Ok(built_program(Target::host()?))
 }
 
 /// Returns the variable that selects Debian's cross compiler as the linker, unless the user has set it.

@@ -17,7 +17,7 @@ mod ceiling;
 mod checkpoints;
 pub(crate) mod connection;
 mod console;
-mod datacenter;
+pub(crate) mod datacenter;
 pub(crate) mod dns;
 mod event_loop;
 mod founder;
@@ -51,8 +51,8 @@ use self::event_loop::Collector;
 use self::process::Agent;
 use self::table::Measure;
 use xtask::arguments::{Arguments, unknown_name};
-use xtask::build_for_host;
 use xtask::cargo::{output, root};
+use xtask::{build_for_host, built_for_host};
 
 /// A benchmark, which yields one or more rows of the table.
 struct Benchmark {
@@ -174,7 +174,7 @@ pub(crate) fn bench(mut arguments: Arguments) -> Result<()> {
     }
     let program = match binary {
         Some(path) => path,
-        None if as_built => root().join("target/dist/consul"),
+        None if as_built => built_for_host()?,
         None => build_for_host()?,
     };
     let setup = Setup::new(program, quick)?;
@@ -239,7 +239,7 @@ fn measure(benchmark: &Benchmark, setup: &Setup, runs: u64) -> Result<Vec<Measur
 }
 
 /// Raises the limit of open files: 10,000 watchers need as many descriptors, here and in the server, which inherits it.
-fn raise_open_files() -> Result<()> {
+pub(crate) fn raise_open_files() -> Result<()> {
     let limit = getrlimit(Resource::Nofile);
     let raised = Rlimit { current: limit.maximum, maximum: limit.maximum };
     setrlimit(Resource::Nofile, raised).context("raising the limit of open files")

@@ -21,6 +21,8 @@ mod soak;
 #[cfg(target_os = "linux")]
 mod takeover;
 #[cfg(target_os = "linux")]
+mod training;
+#[cfg(target_os = "linux")]
 mod unnoticed;
 #[cfg(target_os = "linux")]
 mod writer;
@@ -48,6 +50,7 @@ fn main() -> std::process::ExitCode {
         ("rolling", rolling::rolling),
         ("soak", soak::soak),
         ("takeover", takeover::takeover),
+        ("train", training::train),
         ("unnoticed", unnoticed::unnoticed),
     ];
     xtask::main(&drills)

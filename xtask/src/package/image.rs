@@ -87,7 +87,7 @@ fn add_blob(work: &Path, file: &str, media_type: &str) -> Result<Value> {
     }))
 }
 
-fn sha256(work: &Path, file: &str) -> Result<String> {
+pub(super) fn sha256(work: &Path, file: &str) -> Result<String> {
     let printed = output(tool("sha256sum", work).arg(file))?;
     Ok(printed.split(' ').next().unwrap_or_default().to_owned())
 }

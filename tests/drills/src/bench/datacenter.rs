@@ -8,27 +8,27 @@ const PER_SERVICE: u64 = 100;
 const SERVICES_PER_TEN_GROUPS: u64 = 172;
 
 /// Returns the number of instances on the first `nodes` nodes.
-pub(super) fn instances(nodes: u64) -> u64 {
+pub(crate) fn instances(nodes: u64) -> u64 {
     (nodes / PER_SERVICE * SERVICES_PER_TEN_GROUPS).div_ceil(10) * PER_SERVICE
 }
 
 /// An instance of a service on a node.
 #[derive(Debug)]
-pub(super) struct Instance {
+pub(crate) struct Instance {
     node: u64,
     service: String,
 }
 
 impl Instance {
     /// Returns the n-th instance of the catalog.
-    pub(super) fn nth(number: u64) -> Self {
+    pub(crate) fn nth(number: u64) -> Self {
         let service = number / PER_SERVICE;
         let node = service * 10 / SERVICES_PER_TEN_GROUPS * PER_SERVICE + number % PER_SERVICE;
         Self { node, service: format!("service-{service:04}") }
     }
 
     /// Writes the request that anti-entropy sends for a check with this status: node, service and check.
-    pub(super) fn register(&self, status: &str, out: &mut Vec<u8>) {
+    pub(crate) fn register(&self, status: &str, out: &mut Vec<u8>) {
         let Self { node, service } = self;
         let body = format!(
             r#"{{"Node":"node-{node:05}","Address":"10.1.{}.{}",

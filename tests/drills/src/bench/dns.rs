@@ -55,7 +55,7 @@ pub(crate) fn question(labels: &[&str], kind: u8) -> Vec<u8> {
 }
 
 /// Keeps [`WINDOW`] queries outstanding for `time`, and returns the responses per second.
-pub(super) fn load(address: SocketAddr, question: &[u8], time: Duration) -> Result<f64> {
+pub(crate) fn load(address: SocketAddr, question: &[u8], time: Duration) -> Result<f64> {
     let socket = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).context("binding the load")?;
     socket.connect(address)?;
     socket.set_read_timeout(Some(TIMEOUT))?;

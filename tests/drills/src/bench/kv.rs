@@ -16,7 +16,7 @@ use super::table::Measure;
 /// The number of keys that single-key requests use.
 const KEYS: u64 = 1000;
 /// The number of operations in a transaction: the limit of Consul 0.7.1.
-pub(super) const PER_TRANSACTION: u64 = 64;
+pub(crate) const PER_TRANSACTION: u64 = 64;
 /// The distinct values of a bulk load. Encoding one for each key would take longer than the server needs to store it;
 /// these repeat far beyond the 32 KiB window of deflate.
 const VALUES: usize = 4096;
