@@ -24,6 +24,7 @@ pub struct Text(Repr);
 /// The longest inline string, in bytes. With its length and the variant it fills three words.
 const INLINE_MAX: usize = 22;
 
+/// An inline string is padded with zeros, which the comparison relies on.
 #[derive(Clone)]
 enum Repr {
     Inline { len: u8, bytes: [u8; INLINE_MAX] },
@@ -152,10 +153,30 @@ impl PartialOrd for Text {
 }
 
 impl Ord for Text {
+    /// One write to the catalog compares hundreds of short names, and a call of `memcmp` takes longer than their bytes.
     #[inline]
     fn cmp(&self, other: &Self) -> Ordering {
+        if let Repr::Inline { len, bytes } = &self.0
+            && let Repr::Inline { len: other_len, bytes: other_bytes } = &other.0
+        {
+            let (start, other_start) = (start_as_number(bytes), start_as_number(other_bytes));
+            if start != other_start {
+                return start.cmp(&other_start);
+            }
+            // Then the shorter one is a prefix of the other.
+            if usize::from(*len.min(other_len)) <= size_of::<u128>() {
+                return len.cmp(other_len);
+            }
+        }
         self.as_bytes().cmp(other.as_bytes())
     }
+}
+
+/// Returns the first 16 bytes of an inline string as a number that sorts as they do.
+#[inline]
+fn start_as_number(bytes: &[u8; INLINE_MAX]) -> u128 {
+    let [start @ .., _, _, _, _, _, _] = *bytes;
+    u128::from_be_bytes(start)
 }
 
 impl Hash for Text {
@@ -242,9 +263,14 @@ mod tests {
 
     #[test]
     fn inline_and_shared_strings_compare_by_their_bytes() {
-        let lengths = [0, 1, INLINE_MAX - 1, INLINE_MAX, INLINE_MAX + 1, 256 + 1];
-        let all: Vec<Vec<u8>> =
-            lengths.iter().flat_map(|len| [vec![0; *len], vec![9; *len]]).collect();
+        let mut all = vec![Vec::new()];
+        for len in [1, 2, 15, 16, 17, INLINE_MAX - 1, INLINE_MAX, INLINE_MAX + 1, 256 + 1] {
+            for (filler, last) in [(0, 0), (0, 9), (9, 0), (9, 9), (9, u8::MAX)] {
+                let mut bytes = vec![filler; len - 1];
+                bytes.push(last);
+                all.push(bytes);
+            }
+        }
         for one in &all {
             assert_eq!(Text::from(&**one).as_bytes(), one);
             for other in &all {
