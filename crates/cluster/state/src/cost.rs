@@ -2,6 +2,8 @@
 //!
 //! An estimate only decides which thread applies the command. It never affects the result.
 
+use std::collections::BTreeSet;
+
 use model::history::HistoryOp;
 use model::{
     AclChange, AclOp, Command, DeregisterTarget, KvOp, KvVerb, Registration, Service, Session,
@@ -90,6 +92,10 @@ pub(crate) fn charge(state: &State, command: &Command, budget: &RowBudget) {
     }
 }
 
+fn tag_count(service: &Service) -> usize {
+    service.tags.as_ref().map_or(0, Vec::len)
+}
+
 struct Estimate<'a> {
     state: &'a State,
     budget: &'a RowBudget,
@@ -136,21 +142,30 @@ impl Estimate<'_> {
         let Registration { node, service, checks, .. } = registration;
         let name = node.name.to_lowercase();
         self.add(INDEXED_ROW * (usize::from(service.is_some()) + checks.len()).max(1));
+        // An instance is built once, however many of its rows the registration has.
+        let mut charged = BTreeSet::new();
+        let mut charge_once = |node: &Text, id: Text| {
+            if charged.insert((node.clone(), id.clone())) {
+                self.instances(node, &id);
+            }
+        };
         // All instances on a node contain the node and its own checks.
         if !registration.keeps_unchanged_node
             || !catalog.has_equal_node(node)
             || checks.iter().any(|check| check.service_id.is_empty())
         {
-            self.instances(&name, &Text::default());
+            charge_once(&name, Text::default());
         }
         if let Some(service) = service {
-            self.add(KEY * service.tags.as_ref().map_or(0, |tags| tags.len()));
-            self.instances(&name, &service.id.to_lowercase());
+            self.add(KEY * tag_count(service));
+            charge_once(&name, service.id.to_lowercase());
         }
         for check in checks.iter().take_while(|_| !self.budget.is_exceeded()) {
             let node = if check.node.is_empty() { name.clone() } else { check.node.to_lowercase() };
-            self.instances(&node, &check.service_id.to_lowercase());
-            self.former_instances(&node, &check.check_id);
+            charge_once(&node, check.service_id.to_lowercase());
+            if let Some(stored) = catalog.check(&node, &check.check_id.to_lowercase()) {
+                charge_once(&node, stored.service_id.to_lowercase());
+            }
         }
         for check in checks.iter().filter(|check| check.is_critical()) {
             self.destroy_sessions(sessions.of_check(&name, &check.check_id.to_lowercase()));
@@ -166,7 +181,11 @@ impl Estimate<'_> {
                 self.each(catalog.checks_with_service_id(node, &id), INDEXED_ROW);
                 self.instances(node, &id);
             }
-            DeregisterTarget::Check(id) => self.former_instances(node, id),
+            DeregisterTarget::Check(id) => {
+                if let Some(stored) = catalog.check(node, &id.to_lowercase()) {
+                    self.instances(node, &stored.service_id.to_lowercase());
+                }
+            }
             DeregisterTarget::Node => {
                 self.instances(node, &Text::default());
                 self.each(catalog.checks_of(node), INDEXED_ROW);
@@ -178,23 +197,26 @@ impl Estimate<'_> {
     /// Charges the instance of a service, or with an empty id all instances on the node.
     fn instances(&self, node: &Text, id: &Text) {
         let catalog = &self.state.catalog;
-        let charge = |id: &Text, service: &Service| {
-            self.add(service.tags.as_ref().map_or(0, |tags| tags.len()));
-            self.each(catalog.checks_with_service_id(node, &Text::default()), 1);
-            self.each(catalog.checks_with_service_id(node, id), 1);
-        };
-        if id.is_empty() {
-            let services = catalog.services_of(node).take_while(|_| self.budget.spend(INDEXED_ROW));
-            services.for_each(|(id, service)| charge(id, service));
-        } else if let Some(service) = catalog.service(node, id) {
-            charge(id, service);
+        let no_service = Text::default();
+        if !id.is_empty() {
+            if let Some(service) = catalog.service(node, id) {
+                self.add(tag_count(service));
+                self.each(catalog.checks_with_service_id(node, &no_service), 1);
+                self.each(catalog.checks_with_service_id(node, id), 1);
+            }
+            return;
         }
-    }
-
-    /// Charges the instances that a stored check belongs to.
-    fn former_instances(&self, node: &Text, check_id: &Text) {
-        if let Some(check) = self.state.catalog.check(node, &check_id.to_lowercase()) {
-            self.instances(node, &check.service_id.to_lowercase());
+        let mut services = catalog.services_of(node).peekable();
+        if services.peek().is_none() {
+            return;
+        }
+        self.each(catalog.checks_of(node), 1);
+        let node_checks =
+            self.budget.take(catalog.checks_with_service_id(node, &no_service)).count();
+        for (_, service) in services {
+            if !self.budget.spend(INDEXED_ROW + tag_count(service) + node_checks) {
+                return;
+            }
         }
     }
 

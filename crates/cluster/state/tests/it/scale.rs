@@ -122,6 +122,24 @@ fn commands_on_many_rows_exceed_the_budget() {
 }
 
 #[test]
+fn a_check_of_a_node_is_charged_once_for_each_of_its_instances() {
+    for (services, expected) in [(4, false), (6, true)] {
+        let mut store = Store::new();
+        for number in 0..services {
+            apply(&mut store, instance(HOST, ("web", number), PASSING));
+        }
+        let mut command = instance(HOST, ("disk", 0), PASSING);
+        let Command::Register(registration) = &mut command else { unreachable!() };
+        registration.service = None;
+        registration.checks[0].service_id = Text::default();
+
+        let budget = RowBudget::new(BUDGET);
+        store.charge(&command, &budget);
+        assert_eq!(budget.is_exceeded(), expected, "{services} services");
+    }
+}
+
+#[test]
 fn a_changed_check_leaves_the_other_services_of_its_node_alone() {
     for services in [17, 100] {
         let mut store = Store::new();

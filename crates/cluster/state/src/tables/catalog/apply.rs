@@ -144,7 +144,12 @@ impl Applier<'_> {
             if self.keeps_check(&node_lower, before, &check) {
                 return;
             }
-            self.record_check_change(&node_lower, before);
+            // What the two versions have in common is recorded once, with the new one.
+            if before.service_id != check.service_id || before.service_name != check.service_name {
+                self.record_check_change(&node_lower, before);
+            } else if before.status != check.status {
+                self.record_change(ChangeKind::Status, &before.status);
+            }
             if before.service_id.to_lowercase() != check.service_id.to_lowercase() {
                 self.record_check_removal(&node_lower, before);
             }

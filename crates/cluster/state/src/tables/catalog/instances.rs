@@ -163,7 +163,9 @@ impl Catalog {
             if ids[0].is_empty() {
                 ids = self.services_of(&node_lower).map(|(id, _)| id.clone()).collect();
             }
-            self.build_instances(&node_lower, ids);
+            if !ids.is_empty() {
+                self.build_instances(&node_lower, ids);
+            }
         }
     }
 
@@ -171,11 +173,14 @@ impl Catalog {
     fn build_instances(&mut self, node_lower: &Text, ids: Vec<Text>) {
         let Some(node) = self.nodes.get(node_lower).cloned() else { return };
         let (no_service, has_many) = (Text::default(), self.has_many_services(node_lower));
+        let mut of_node = Vec::new();
+        for (check_id, check) in self.checks_with_service_id(node_lower, &no_service) {
+            of_node.push((check_id.clone(), Arc::clone(check)));
+        }
         for id in ids {
             let Some(service) = self.service(node_lower, &id).cloned() else { continue };
-            let of_node = self.checks_with_service_id(node_lower, &no_service);
-            let mut checks: Vec<_> =
-                of_node.chain(self.checks_with_service_id(node_lower, &id)).collect();
+            let mut checks = Vec::from_iter(of_node.iter().map(|(id, check)| (id, check)));
+            checks.extend(self.checks_with_service_id(node_lower, &id));
             checks.sort_by_key(|(id, _)| *id);
             // Collecting in place would keep the larger allocation.
             let checks = checks.iter().map(|(_, check)| Arc::clone(check)).collect();

@@ -58,6 +58,10 @@ impl Catalog {
         }
         let names = self.nodes_by_meta.candidates(wanted, budget).into_iter();
         let nodes = names.filter_map(|name| Some((name, self.node(name)?)));
+        // The index has decided for one of the pairs.
+        if wanted.len() == 1 {
+            return nodes.collect();
+        }
         nodes.filter(|(_, node)| node_meta::has_all(&node.meta, wanted)).collect()
     }
 }
