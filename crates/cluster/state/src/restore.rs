@@ -92,7 +92,7 @@ impl OpenRestore {
     }
 
     /// Loads the next chunk. After an error the restore can't be continued.
-    pub(crate) fn add_chunk(&mut self, chunk: &RestoreChunk) -> Result<(), Error> {
+    pub(crate) fn add_chunk(&mut self, chunk: &RestoreChunk, live: &State) -> Result<(), Error> {
         if chunk.sequence != self.chunks {
             return Err(Error::Invalid(format!(
                 "got chunk {} of restore {}, expected chunk {}",
@@ -100,7 +100,7 @@ impl OpenRestore {
             )));
         }
         self.loader
-            .add_records(&chunk.records)
+            .add_records_beside(&chunk.records, &live.kv)
             .map_err(|error| Error::Invalid(error.to_string()))?;
         self.hash.update(&chunk.records);
         self.chunks = self

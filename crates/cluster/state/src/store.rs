@@ -185,7 +185,7 @@ impl Store {
 
     fn add_restore_chunk(&mut self, chunk: &RestoreChunk) -> ApplyResult {
         let mut restore = self.take_restore(chunk.id)?;
-        restore.add_chunk(chunk)?;
+        restore.add_chunk(chunk, &self.state)?;
         self.restore = Some(restore);
         Ok(CommandResponse::Nothing)
     }

@@ -75,6 +75,44 @@ pub(super) fn decode_tombstone(bytes: &[u8]) -> Result<(&[u8], Index), InvalidRe
 }
 
 fn decode_as<'a>(bytes: &'a [u8], step: &'static str) -> Result<KvParts<'a>, InvalidRecord> {
+    let (mut entry, session) = match fields_in_order(bytes) {
+        Some(fields) => fields,
+        None => any_fields(bytes)?,
+    };
+    let refuse = |fault| InvalidRecord::Row { step, fault };
+    if entry.key.is_empty() {
+        return Err(refuse(RowError::NoKey));
+    }
+    entry.session = reference_uuid("session", session).map_err(refuse)?;
+    Ok(entry)
+}
+
+/// Like [`any_fields`], for a valid record in the order of [`encode`], which needs no search for names.
+fn fields_in_order(bytes: &[u8]) -> Option<(KvParts<'_>, &[u8])> {
+    #[inline]
+    fn field<'d, 'a>(decoder: &'d mut Decoder<'a>, name: &str) -> Option<&'d mut Decoder<'a>> {
+        if decoder.accept_short_string(name) { Some(decoder) } else { None }
+    }
+
+    let mut decoder = Decoder::new(bytes);
+    if decoder.map().ok()?? as usize != FIELDS.len() {
+        return None;
+    }
+    let create_index = field(&mut decoder, "CreateIndex")?.uint().ok()?;
+    let flags = field(&mut decoder, "Flags")?.uint().ok()?;
+    let key = field(&mut decoder, "Key")?.raw().ok()?;
+    let lock_index = field(&mut decoder, "LockIndex")?.uint().ok()?;
+    let modify_index = field(&mut decoder, "ModifyIndex")?.uint().ok()?;
+    let session = field(&mut decoder, "Session")?.raw().ok()?;
+    let value = field(&mut decoder, "Value")?.bytes().ok()?;
+    decoder.finish().ok()?;
+    let entry =
+        KvParts { key, value, flags, lock_index, session: None, create_index, modify_index };
+    Some((entry, session))
+}
+
+/// Returns the entry without its session, and the text of the session's id.
+fn any_fields(bytes: &[u8]) -> Result<(KvParts<'_>, &[u8]), InvalidRecord> {
     let mut entry = KvParts::default();
     let mut session: &[u8] = b"";
     let mut decoder = Decoder::new(bytes);
@@ -91,17 +129,38 @@ fn decode_as<'a>(bytes: &'a [u8], step: &'static str) -> Result<KvParts<'a>, Inv
         Ok::<_, InvalidRecord>(())
     })?;
     decoder.finish()?;
-    let refuse = |fault| InvalidRecord::Row { step, fault };
-    if entry.key.is_empty() {
-        return Err(refuse(RowError::NoKey));
-    }
-    entry.session = reference_uuid("session", session).map_err(refuse)?;
-    Ok(entry)
+    Ok((entry, session))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_decoder_for_our_order_agrees_with_the_general_one() {
+        let entry = KvParts {
+            key: b"key",
+            value: b"value",
+            flags: 1,
+            lock_index: 2,
+            session: Some(Uuid::max()),
+            create_index: 300,
+            modify_index: 70_000,
+        };
+        let mut record = Vec::new();
+        encode(&mut record, &entry);
+        assert!(fields_in_order(&record).is_some());
+        assert_eq!(decode(&record).ok(), Some(entry));
+        for at in 0..record.len() {
+            for byte in 0..=u8::MAX {
+                let mut changed = record.clone();
+                changed[at] = byte;
+                if let Some(fields) = fields_in_order(&changed) {
+                    assert_eq!(any_fields(&changed).ok(), Some(fields), "{byte} at {at}");
+                }
+            }
+        }
+    }
 
     #[test]
     fn the_size_is_that_of_the_encoding() {

@@ -1,7 +1,7 @@
 //! Loading records into a state, with the indexes of a restore.
 
 use model::history::{LockRule, SessionKeys};
-use model::{Check, Error, Index, KvEntry, Node, Registration, RestorePart, Service};
+use model::{Check, Error, Index, KvEntry, KvParts, Node, Registration, RestorePart, Service};
 use wire::msgpack::Decoder;
 
 use super::error::{RecordPosition, StateError};
@@ -13,7 +13,7 @@ use crate::changes::Changes;
 use crate::state::State;
 use crate::tables::Table;
 use crate::tables::catalog::CatalogRows;
-use crate::tables::kv::SortedKeys;
+use crate::tables::kv::{Interner, Kv, SortedKeys};
 use crate::tables::lock_delay::LockDelays;
 use crate::tables::removed_tokens::RemovedTokens;
 use crate::view::View;
@@ -86,23 +86,36 @@ impl Loader {
         object: &[u8],
         show: impl FnOnce(&Record<'_>),
     ) -> Result<(), StateError> {
+        let record = self.validate(kind, object)?;
+        show(&record);
+        self.insert(record, KvEntry::new);
+        Ok(())
+    }
+
+    fn validate<'a>(&mut self, kind: u8, object: &'a [u8]) -> Result<Record<'a>, StateError> {
         self.number += 1;
         let position = RecordPosition { number: self.number, kind, offset: self.offset };
         self.offset += 1 + object.len() as u64;
-        let record = self
-            .rules
+        self.rules
             .validate(kind, object)
-            .map_err(|refusal| StateError::Invalid { error: refusal, position })?;
-        show(&record);
-        self.insert(record);
-        Ok(())
+            .map_err(|refusal| StateError::Invalid { error: refusal, position })
     }
 
     /// Loads the concatenated records of a chunk.
     ///
     /// # Errors
     /// As [`Loader::add`].
-    pub fn add_records(&mut self, mut records: &[u8]) -> Result<(), StateError> {
+    pub fn add_records(&mut self, records: &[u8]) -> Result<(), StateError> {
+        self.add_records_beside(records, &Kv::default())
+    }
+
+    /// Like [`Loader::add_records`], but the keys that are equal to those in `live` share their memory.
+    pub(crate) fn add_records_beside(
+        &mut self,
+        mut records: &[u8],
+        live: &Kv,
+    ) -> Result<(), StateError> {
+        let mut interner = Interner::of(live);
         while let Some((kind, rest)) = records.split_first() {
             let mut object = Decoder::new(rest);
             if let Err(error) = object.skip() {
@@ -117,13 +130,14 @@ impl Loader {
                 Some(RecordKind::Register) => super::catalog::strip_unmarked(object),
                 _ => None,
             };
-            self.add(*kind, stripped.as_deref().unwrap_or(object))?;
+            let record = self.validate(*kind, stripped.as_deref().unwrap_or(object))?;
+            self.insert(record, |parts| interner.entry(parts));
             records = rest;
         }
         Ok(())
     }
 
-    fn insert(&mut self, record: Record<'_>) {
+    fn insert(&mut self, record: Record<'_>, entry_of: impl FnOnce(&KvParts<'_>) -> KvEntry) {
         let Self { state, last_index, keys, .. } = self;
         if !matches!(record, Record::Kv(_)) {
             keys.flush(&mut state.kv);
@@ -133,7 +147,7 @@ impl Loader {
             Record::Kv(entry) => {
                 self.catalog.build_ahead();
                 state.indexes.raise(Table::Kvs, entry.modify_index);
-                keys.push(&mut state.kv, KvEntry::new(&entry));
+                keys.push(&mut state.kv, entry_of(&entry));
             }
             Record::ReplicatedKey(key) => state.kv_replicas.insert_key(key),
             Record::Session(session) => {

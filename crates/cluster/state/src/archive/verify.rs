@@ -296,6 +296,7 @@ impl<R: Read> Chunks<R> {
     /// [`StateError`] if the data can't be split into records.
     pub fn next_chunk(&mut self) -> Result<Option<Vec<u8>>, StateError> {
         let mut chunk = std::mem::take(&mut self.next);
+        chunk.reserve_exact(RESTORE_CHUNK_MAX.saturating_sub(chunk.len()));
         let mut room = Vec::new();
         while let Some(record) = self.reader.next_record()? {
             let Some(kind) = RecordKind::from_byte(record.kind) else {

@@ -5,7 +5,7 @@ use model::{Index, KvEntry, KvParts};
 use super::changes::pairs;
 use crate::state::State;
 use crate::tables::Table;
-use crate::tables::kv::{Edits, Kv};
+use crate::tables::kv::{Edits, Kv, is_shared};
 use crate::tables::kv_replication::ReplicatedKey;
 use crate::tables::lock_delay::Delay;
 use crate::tables::session::lock_delay_ms;
@@ -22,7 +22,7 @@ impl State {
         let loaded = std::mem::take(&mut self.kv).into_entries();
         let mut edits = Edits::of(&live.kv);
         for (before, wanted) in
-            pairs(live.kv.iter(), loaded, |one, other| one.key().cmp(other.key()))
+            pairs(live.kv.heads(), loaded, |one, other| one.key().cmp(other.key()))
         {
             let entry = wanted.map(|wanted| self.successor(before, &wanted));
             if let Some(before) = before
@@ -46,6 +46,10 @@ impl State {
     /// The snapshot's holder gets the lock only if no other session has it, or may still think so. The lock index never
     /// decreases, since clients may tell an old holder from a new one by it.
     fn successor(&self, before: Option<&KvEntry>, wanted: &KvEntry) -> KvEntry {
+        // The loader has compared their values already.
+        if wanted.session().is_none() && before.is_some_and(|before| is_shared(before, wanted)) {
+            return wanted.clone();
+        }
         let (wanted, present) = (wanted.parts(), before.map(KvEntry::parts));
         let holder = present.and_then(|it| it.session);
         let session = wanted.session.filter(|id| {

@@ -16,7 +16,7 @@ use crate::tables::rows::{LEAF_MAX, Rows};
 
 use reads::read_in_txn;
 pub(crate) use reads::read_only_txn;
-pub(crate) use sharing::Edits;
+pub(crate) use sharing::{Edits, Interner, is_shared};
 
 mod part;
 mod reads;

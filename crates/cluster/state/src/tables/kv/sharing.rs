@@ -1,6 +1,8 @@
 //! What the keys of a kept state share with those of its successor.
 
-use model::{Index, KvEntry};
+use std::iter::Peekable;
+
+use model::{Index, KvEntry, KvParts};
 
 use super::{Kv, SortedKeys};
 use crate::restore::pairs;
@@ -91,6 +93,36 @@ impl Kv {
     }
 }
 
+/// Makes the entries of a snapshot, and takes a table's own in place of an equal new one.
+///
+/// Most restores go back to an earlier state of the same cluster, so most keys need no second copy.
+pub(crate) struct Interner<'a> {
+    table: &'a Kv,
+    /// The entries after the last key. Snapshots have their keys in order, and a key that is out of order is just copied.
+    following: Peekable<Entries<'a>>,
+}
+
+type Entries<'a> = Box<dyn Iterator<Item = &'a KvEntry> + 'a>;
+
+impl<'a> Interner<'a> {
+    pub(crate) fn of(table: &'a Kv) -> Self {
+        let all: Entries<'a> = Box::new(table.heads());
+        Self { table, following: all.peekable() }
+    }
+
+    pub(crate) fn entry(&mut self, parts: &KvParts<'_>) -> KvEntry {
+        if self.following.peek().is_some_and(|next| next.key() < parts.key) {
+            let table = self.table;
+            let rest: Entries<'a> = Box::new(table.rows.from(parts.key));
+            self.following = rest.peekable();
+        }
+        match self.following.next_if(|next| next.key() == parts.key) {
+            Some(present) if present.parts() == *parts => present.clone(),
+            Some(_) | None => KvEntry::new(parts),
+        }
+    }
+}
+
 /// The differences between a table and its successor, in the order of their keys.
 pub(crate) struct Edits<'a> {
     base: &'a Kv,
@@ -144,6 +176,36 @@ impl<'a> Edits<'a> {
     }
 }
 
-fn is_shared(one: &KvEntry, other: &KvEntry) -> bool {
+/// Returns whether two entries are the same allocation.
+pub(crate) fn is_shared(one: &KvEntry, other: &KvEntry) -> bool {
     std::ptr::eq(one.key(), other.key())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_equal_entries_are_taken_from_the_table() {
+        let keys = Vec::from_iter((100..200).map(|number| number.to_string()));
+        let mut table = Kv::default();
+        for key in keys.iter().filter(|key| !key.ends_with('7')) {
+            table.insert(KvEntry::new(&KvParts { key: key.as_bytes(), ..KvParts::default() }));
+        }
+        let mut interner = Interner::of(&table);
+        for key in keys.iter().filter(|key| !key.starts_with("14")) {
+            let mut parts = KvParts { key: key.as_bytes(), ..KvParts::default() };
+            if key.ends_with('3') {
+                parts.value = b"changed";
+            } else if key.ends_with('5') {
+                parts.modify_index = 1;
+            }
+            let entry = interner.entry(&parts);
+            assert_eq!(entry.parts(), parts);
+            let is_taken = table.get(parts.key).is_some_and(|present| is_shared(present, &entry));
+            assert_eq!(is_taken, !key.ends_with(['3', '5', '7']), "{key}");
+        }
+        let out_of_order = KvParts { key: b"100", ..KvParts::default() };
+        assert_eq!(interner.entry(&out_of_order).parts(), out_of_order);
+    }
 }

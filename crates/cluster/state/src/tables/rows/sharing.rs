@@ -3,12 +3,16 @@
 use std::sync::Arc;
 
 use super::{Keyed, Rows};
+use crate::restore::pairs;
 
 impl<E: Keyed> Rows<E> {
     /// Returns the leaves that `other` doesn't share.
     pub(crate) fn leaves_beyond<'a>(&'a self, other: &'a Self) -> impl Iterator<Item = &'a [E]> {
-        self.leaves.iter().filter_map(|(separator, leaf)| {
-            let is_shared = other.leaves.get(separator).is_some_and(|same| Arc::ptr_eq(leaf, same));
+        let both =
+            pairs(self.leaves.iter(), other.leaves.iter(), |own, others| own.0.cmp(others.0));
+        both.filter_map(|(own, others)| {
+            let (_, leaf) = own?;
+            let is_shared = others.is_some_and(|(_, same)| Arc::ptr_eq(leaf, same));
             (!is_shared).then_some(&leaf[..])
         })
     }
