@@ -168,6 +168,9 @@ impl Writer {
             Wakeup::Close => (Vec::new(), true),
         };
         let is_quiet = operations.is_empty();
+        if is_quiet && self.group.capacity() > GROUP_BYTES / 4 {
+            self.group = Vec::new();
+        }
         let mut operations = operations.into_iter();
         let mut result = Ok(());
         for operation in operations.by_ref() {
@@ -288,9 +291,6 @@ impl Writer {
             metrics::record_written(self.group_offsets.len(), bytes);
         }
         self.group.clear();
-        if self.group.capacity() > GROUP_BYTES / 4 {
-            self.group = Vec::new();
-        }
         {
             let mut guard = self.log.state();
             let state = &mut *guard;
