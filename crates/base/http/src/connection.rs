@@ -1,6 +1,6 @@
 //! The task of an HTTP/1 connection: read a request, call the service, write the response, repeat.
 //!
-//! The task waits in four places: [`Connection::poll_request`], [`Connection::poll_long_poll`],
+//! The task waits in five places: [`Connection::poll_request`], [`Watcher::ask_again`], [`Connection::poll_long_poll`],
 //! [`Connection::poll_upload`] and the writes. None of them keeps an empty buffer.
 //! The futures of rare and large steps (uploads, streams, slow readers) are boxed, so that the task
 //! of a waiting connection stays small.
@@ -33,6 +33,7 @@ use crate::request::Request;
 use crate::response::{Response, ResponseBody, ResponseHead, ResponseOptions, StreamError};
 use crate::scratch;
 use crate::serve::{ConnectionGuard, Shutdown};
+use crate::wake_up::{PathHash, Watcher};
 use crate::{Service, ServiceResponse};
 
 /// Maximum size of a response body that is copied behind its head, so that one write sends both.
@@ -111,6 +112,7 @@ pub(crate) fn run<S: Service, T: AsyncRead + AsyncWrite + Unpin>(
         probe_bytes: 0,
         is_download: false,
         is_tls,
+        watcher: None,
     };
     async move {
         let mut notified = pin!(notified);
@@ -118,8 +120,19 @@ pub(crate) fn run<S: Service, T: AsyncRead + AsyncWrite + Unpin>(
         poll_fn(|cx| Poll::Ready(notified.as_mut().poll(cx).is_ready())).await;
         while let Some(mut exchange) = connection.next_request().await {
             exchange.request.is_tls = connection.is_tls;
+            let watched = connection.watched_path(&exchange.request);
+            if let Some(path) = watched
+                && let Some(watcher) = &connection.watcher
+                && let Some(release) = watcher.ask_again(path)
+            {
+                release.await;
+            }
             if !connection.respond(exchange).await {
                 break;
+            }
+            if let Some(path) = watched {
+                let previous = connection.watcher.take();
+                connection.watcher = connection.server.wake_ups.record_answer(path, previous);
             }
             // A client that pipelines requests without pause must not starve the other tasks.
             consume_budget().await;
@@ -195,6 +208,8 @@ struct Connection<S: Service, T> {
     is_download: bool,
     is_tls: bool,
     deadline: Deadline,
+    /// Set once a blocking query was answered.
+    watcher: Option<Watcher>,
 }
 
 /// The client has disconnected.
@@ -313,6 +328,11 @@ impl<S: Service, T: AsyncRead + AsyncWrite + Unpin> Connection<S, T> {
         if self.input.is_empty() {
             self.input = BytesMut::new();
         }
+    }
+
+    /// Returns the path of a blocking query; `None` for any other request.
+    fn watched_path(&self, request: &Request) -> Option<PathHash> {
+        self.server.service.is_blocking(request).then(|| PathHash::of(request.path()))
     }
 
     /// Responds to a request and returns whether the connection can be used for another one.

@@ -31,6 +31,7 @@ mod response;
 mod scratch;
 mod serve;
 mod stream_limit;
+mod wake_up;
 
 pub use body::{Body, BodyError};
 pub use body_limit::{BodyBudget, BodyPermit};
@@ -57,6 +58,8 @@ pub trait Service: Send + Sync + 'static {
     fn call(&self, request: Request) -> ServiceResponse;
 
     /// Returns whether a request may wait for minutes. Such requests are rejected beyond [`Config::connections_max`].
+    ///
+    /// One that follows an answer for the same path is held while many other clients get theirs.
     fn is_blocking(&self, _request: &Request) -> bool {
         false
     }

@@ -23,6 +23,7 @@ use crate::config::Config;
 use crate::connection;
 use crate::listener::{Accepted, Acceptor, Listener};
 use crate::stream_limit::StreamBudget;
+use crate::wake_up::WakeUps;
 use crate::{Service, StatusCode};
 
 /// Delay after an error of `accept`. The usual cause is a lack of file descriptors, so an immediate
@@ -43,6 +44,7 @@ pub struct Server<S> {
     admission: Admission,
     clients: Arc<ClientCounts>,
     pub(crate) streams: Arc<StreamBudget>,
+    pub(crate) wake_ups: WakeUps,
     /// The time of the last warning about the limit.
     warned_at: Mutex<Option<Instant>>,
 }
@@ -56,6 +58,7 @@ impl<S: Service> Server<S> {
             admission: Admission::default(),
             clients: Arc::default(),
             streams: Arc::default(),
+            wake_ups: WakeUps::default(),
             warned_at: Mutex::default(),
         })
     }

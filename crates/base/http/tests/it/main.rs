@@ -5,6 +5,7 @@
 
 mod http2;
 mod https;
+mod wake_ups;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
