@@ -1,11 +1,13 @@
 //! An agent's subscriptions: one for each distinct list, token, datacenter and consistency mode.
 //!
 //! A subscription keeps a list, and its task (`driver`) asks the servers only for changes. All reads of that list (`reader`) share
-//! its `state` and its requests. A read for which there is no subscription goes to the servers as it is.
+//! its `state` and its requests. Subscriptions that get the same rows have one list (`sharing`). A read for which there is no
+//! subscription goes to the servers as it is.
 
 mod driver;
 mod following;
 mod reader;
+mod sharing;
 mod state;
 
 use std::any::Any;
@@ -23,6 +25,7 @@ use tokio::time::Instant;
 
 pub(crate) use self::following::{Followed, Following};
 use self::reader::Reader;
+use self::sharing::SharedLists;
 use self::state::Subscription;
 use crate::copies::{Copies, WeakCopies};
 use crate::{Backend, Consistency, Meta, ReadOptions};
@@ -138,6 +141,7 @@ pub(crate) struct Subscriptions {
     table: Mutex<Table>,
     /// The size of all lists, which the subscriptions keep up to date.
     bytes: Arc<AtomicUsize>,
+    lists: Arc<SharedLists>,
 }
 
 impl Subscriptions {
@@ -149,6 +153,7 @@ impl Subscriptions {
             backend,
             table: Mutex::default(),
             bytes: Arc::default(),
+            lists: Arc::default(),
         }
     }
 
@@ -195,8 +200,8 @@ impl Subscriptions {
             return None;
         }
         table.made += 1;
-        let subscription =
-            Arc::new(Subscription::new(table.made, query, options, Arc::clone(&self.bytes)));
+        let (bytes, lists) = (Arc::clone(&self.bytes), Arc::clone(&self.lists));
+        let subscription = Arc::new(Subscription::new(table.made, query, options, bytes, lists));
         let reader = Reader::new(Arc::clone(&subscription));
         let (owner, backend) = (Arc::downgrade(self), Arc::clone(&self.backend));
         let run = driver::run(owner, key.clone(), backend, Arc::clone(&subscription));

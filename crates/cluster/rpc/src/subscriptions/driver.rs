@@ -1,6 +1,9 @@
 //! The task of a subscription: sends its requests, and records their answers.
 //!
 //! A poll waits at a server until the list changes. A check returns at once, and serves all reads that arrived before it was sent.
+//!
+//! A poll serves only such reads too: a watcher that has arrived later needs a check after the poll's answer. So unless the list is
+//! cached, a poll begins when a watcher waits, and ends when the last one leaves.
 
 use std::pin::pin;
 use std::sync::{Arc, OnceLock, Weak};
@@ -8,11 +11,13 @@ use std::time::Duration;
 
 use futures::future::{BoxFuture, OptionFuture};
 use futures::stream::{FuturesUnordered, StreamExt as _};
-use model::subscription::{ListChanges, ListOutcome, ListUpdate, ListVersion};
+use model::subscription::{ListChanges, ListOutcome, ListQuery, ListUpdate, ListVersion};
 use model::{Error, ReadResponse};
+use protocol::subscription::SpliceError;
 use scheduler::Priority;
 use tokio::time::{Instant, sleep_until};
 
+use super::sharing::SharedList;
 use super::state::{Held, State, Subscription};
 use super::{Key, List, Subscriptions};
 use crate::copies::contact::is_outage;
@@ -164,11 +169,12 @@ impl Driver {
                                 received.checked_add(it.saturating_sub(TRANSIT_MAX))
                             });
                             let (list, position) = (
-                                apply(&subscription, base.as_deref(), update).await,
+                                list_after(&subscription, base.as_deref(), update).await,
                                 (applied, number),
                             );
-                            Ok(list.map(|list| Held {
+                            Ok(list.map(|(list, shared)| Held {
                                 list,
+                                shared,
                                 version,
                                 meta,
                                 position,
@@ -188,25 +194,42 @@ impl Driver {
     }
 }
 
-/// Returns the list after an update; `None` if the update doesn't fit.
-async fn apply(
+/// Returns the list after an update, which another subscription may have made already; `None` if the update doesn't fit.
+async fn list_after(
     subscription: &Subscription,
     base: Option<&Held>,
     update: ListUpdate,
-) -> Option<Arc<List>> {
-    let base = base.filter(|_| !update.starts_over).map(|held| Arc::clone(&held.list));
-    if let Some(base) = base.as_ref().filter(|_| update.splices.is_empty()) {
-        return Some(Arc::clone(base));
+) -> Option<(Arc<List>, Arc<SharedList>)> {
+    let base = base.filter(|_| !update.starts_over);
+    if let Some(base) = base
+        && update.splices.is_empty()
+    {
+        return Some((Arc::clone(&base.list), Arc::clone(&base.shared)));
     }
+    let Subscription { query, options, lists, .. } = subscription;
+    let shared = lists.find(&options.datacenter, query, &update);
+    let base = base.map(|held| Arc::clone(&held.list));
+    // Boxed, so that the futures of polls don't grow.
+    let list = Box::pin(shared.list.get_or_try_init(move || apply(query, base, update))).await;
+    let list = list.inspect_err(|error| tracing::warn!("cannot follow a list: {error}")).ok()?;
+    let list = Arc::clone(list);
+    Some((list, shared))
+}
+
+/// Applies the splices of an update to `base`, or to an empty list.
+async fn apply(
+    query: &ListQuery,
+    base: Option<Arc<List>>,
+    update: ListUpdate,
+) -> Result<Arc<List>, SpliceError> {
     let bytes: usize = update.splices.iter().map(|splice| splice.inserted.len()).sum();
     let is_long = bytes > INLINE_BYTES_MAX
         || base.as_ref().is_some_and(|list| list.rows.count() > INLINE_ROWS_MAX);
-    let query = subscription.query.clone();
+    let query = query.clone();
     let work = move || {
         let mut rows = base.map_or_else(|| query.no_rows(), |list| list.rows.clone());
         let applied = protocol::subscription::apply(&mut rows, &update.splices);
-        applied.inspect_err(|error| tracing::warn!("cannot follow a list: {error}")).ok()?;
-        Some(Arc::new(List { query, rows, derived: OnceLock::new() }))
+        applied.map(|()| Arc::new(List { query, rows, derived: OnceLock::new() }))
     };
     if is_long { Box::pin(scheduler::offload(Priority::Low, work)).await } else { work() }
 }
@@ -256,6 +279,7 @@ fn record(subscription: &Subscription, Answer { number, sent, is_poll, base, res
             state.failure = Some((newest, now, error));
         }
     }
+    state.are_watchers_woken |= has_changed;
     drop(state);
     subscription.answered.notify_waiters();
     if has_changed {

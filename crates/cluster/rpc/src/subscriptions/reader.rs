@@ -7,7 +7,7 @@ use std::time::Duration;
 use model::{Error, Index};
 use tokio::time::{Instant, sleep_until};
 
-use super::state::{LINGER, State, Subscription};
+use super::state::{State, Subscription};
 use super::{CacheControl, Subscribed};
 use crate::{RPC_HOLD_TIMEOUT, ReadOptions};
 
@@ -92,6 +92,7 @@ impl Reader {
                             subscription.needed.notify_one();
                         }
                         state.watchers += usize::from(!std::mem::replace(is_watching, true));
+                        state.are_watchers_woken = false;
                         true
                     }
                 }
@@ -111,7 +112,11 @@ impl Drop for Reader {
         let (mut state, now) = (self.subscription.lock(), Instant::now());
         (state.readers, state.used) = (state.readers - 1, now);
         if self.is_watching {
-            (state.watchers, state.watched_until) = (state.watchers - 1, now + LINGER);
+            state.watchers -= 1;
+            // The task cancels the poll, whose answer would be too old for the next watcher.
+            if state.watchers == 0 && !state.are_watchers_woken {
+                self.subscription.needed.notify_one();
+            }
         }
     }
 }

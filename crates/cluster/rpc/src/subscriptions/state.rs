@@ -11,6 +11,7 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::List;
+use super::sharing::{SharedList, SharedLists};
 use crate::{Meta, ReadOptions};
 
 /// How long a subscription outlasts its last read. A watcher comes back within that time.
@@ -19,6 +20,8 @@ pub(super) const LINGER: Duration = Duration::from_secs(30);
 /// One answer of a server.
 pub(super) struct Held {
     pub(super) list: Arc<List>,
+    /// Lets other subscriptions find the list.
+    pub(super) shared: Arc<SharedList>,
     pub(super) version: ListVersion,
     pub(super) meta: Meta,
     /// The index of the server's state, and the number of the request. They order answers.
@@ -51,9 +54,9 @@ pub(super) struct State {
     /// The number of reads, and of those that wait for a change.
     pub(super) readers: usize,
     pub(super) watchers: usize,
+    /// Whether the watchers were woken, and none has gone on waiting since.
+    pub(super) are_watchers_woken: bool,
     pub(super) used: Instant,
-    /// Until when changes are fetched without a watcher.
-    pub(super) watched_until: Instant,
     /// Until when the list is kept up to date for reads that ask no server, or for its copy.
     pub(super) cached_until: Instant,
     /// Until when reads go to the servers as they are.
@@ -76,13 +79,13 @@ impl State {
     /// Drops the answer, and the interest of reads that have ended.
     pub(super) fn forget(&mut self, now: Instant) {
         self.hold(None);
-        (self.watched_until, self.cached_until, self.lost_since) = (now, now, None);
+        (self.cached_until, self.lost_since) = (now, None);
     }
 
     /// Returns until when changes are to be fetched; while a read waits for one, that is always ahead.
     pub(super) fn followed_until(&self, now: Instant) -> Instant {
-        let watched = if self.watchers > 0 { now + LINGER } else { self.watched_until };
-        watched.max(self.cached_until)
+        let is_watched = self.watchers > 0 && !self.are_watchers_woken;
+        if is_watched { self.cached_until.max(now + LINGER) } else { self.cached_until }
     }
 
     /// Returns when it ends unless a read comes.
@@ -107,6 +110,7 @@ pub(super) struct Subscription {
     pub(super) options: ReadOptions,
     /// Whether its list goes to the agent's copies.
     pub(super) is_copied: AtomicBool,
+    pub(super) lists: Arc<SharedLists>,
     state: Mutex<State>,
     /// Wakes the task, because a read needs something of it.
     pub(super) needed: Notify,
@@ -122,6 +126,7 @@ impl Subscription {
         query: &ListQuery,
         options: &ReadOptions,
         bytes: Arc<AtomicUsize>,
+        lists: Arc<SharedLists>,
     ) -> Self {
         let now = Instant::now();
         let state = State {
@@ -136,8 +141,8 @@ impl Subscription {
             retry_at: now,
             readers: 0,
             watchers: 0,
+            are_watchers_woken: false,
             used: now,
-            watched_until: now,
             cached_until: now,
             declined_until: now,
             bytes,
@@ -152,6 +157,7 @@ impl Subscription {
                 ..options.clone()
             },
             is_copied: AtomicBool::new(false),
+            lists,
             state: Mutex::new(state),
             needed: Notify::new(),
             answered: Notify::new(),

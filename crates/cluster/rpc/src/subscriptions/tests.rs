@@ -174,8 +174,81 @@ async fn watchers_share_one_poll_which_ends_after_them() {
     // A watcher that has waited in vain asks once more.
     assert_eq!(read(&agent, "", 3, None).await, Ok((3, false)));
     assert_eq!(servers.take_calls(), [0, 1, 1]);
-    sleep(31 * SECOND).await;
+    sleep(ONE_WAY).await;
     assert_eq!(servers.0.receiver_count(), 0, "the poll was cancelled");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_watcher_that_comes_back_gets_a_change_with_one_call() {
+    let (servers, agent) = Servers::start();
+    for known in 2..6 {
+        if known == 5 {
+            // It waits in vain first.
+            assert_eq!(read(&agent, "", known, None).await, Ok((known, false)));
+            servers.take_calls();
+        }
+        sleep(SECOND).await;
+        assert_eq!(servers.take_calls(), [0, 0, 0]);
+        let change = async {
+            sleep(SECOND).await;
+            servers.change(|remote| remote.index = known + 1);
+            Instant::now()
+        };
+        let (answer, changed) = tokio::join!(read(&agent, "", known, None), change);
+        assert_eq!((answer, changed.elapsed()), (Ok((known + 1, false)), ONE_WAY));
+        let first_checks = usize::from(known == 2);
+        assert_eq!(servers.take_calls(), [0, first_checks, 1]);
+    }
+
+    // A change while it was away takes no further call either.
+    servers.change(|remote| remote.index = 7);
+    assert_eq!(read(&agent, "", 6, None).await, Ok((7, false)));
+    assert_eq!(servers.take_calls(), [0, 0, 1]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_watcher_outlasts_a_change_that_is_not_new_to_it() {
+    let (servers, agent) = Servers::start();
+    let changes = async {
+        for index in 3..=4 {
+            sleep(SECOND).await;
+            servers.change(|remote| remote.index = index);
+        }
+    };
+    let began = Instant::now();
+    assert_eq!(tokio::join!(read(&agent, "", 3, None), changes).0, Ok((4, false)));
+    assert_eq!(began.elapsed(), 2 * SECOND + ONE_WAY);
+}
+
+#[tokio::test(start_paused = true)]
+async fn tokens_share_a_list_while_they_get_the_same_rows() {
+    let (servers, agent) = Servers::start();
+    // A blocking query subscribes at once, and this index is old.
+    let list = async |token: &str, datacenter: &str| {
+        let (token, datacenter) = (token.into(), datacenter.into());
+        let options = ReadOptions { token, datacenter, index: 1, ..ReadOptions::default() };
+        let request = KvKeys { prefix: Text::default(), separator: Text::default() };
+        let Ok(Listed::Subscribed(found)) = agent.read_list(request, options, None).await else {
+            panic!("the read has no subscription");
+        };
+        assert_eq!(found.copy::<KvKeys>().unwrap().response, keys(found.meta.index));
+        found.list
+    };
+    let (old, same) = tokio::join!(list("a", ""), list("b", ""));
+    assert!(Arc::ptr_eq(&old, &same));
+    assert!(!Arc::ptr_eq(&old, &list("a", "dc2").await));
+
+    servers.change(|remote| remote.index = 3);
+    let new = list("a", "").await;
+    assert_eq!((old.rows.count(), new.rows.count()), (2, 3));
+    // One has the old list, and the other has none.
+    for token in ["b", "c"] {
+        assert!(Arc::ptr_eq(&new, &list(token, "").await), "{token}");
+    }
+
+    assert_eq!(agent.subscriptions.lists.count(), 2);
+    sleep(31 * SECOND).await;
+    assert_eq!(agent.subscriptions.lists.count(), 0);
 }
 
 #[tokio::test(start_paused = true)]
@@ -183,7 +256,8 @@ async fn an_agent_that_ends_cancels_its_polls_in_a_fixed_order() {
     let (servers, agent) = Servers::start();
     let tokens = ["h", "a", "g", "b", "f", "c", "e", "d"];
     for token in tokens {
-        assert!(tokio::time::timeout(SECOND, read(&agent, token, 2, None)).await.is_err());
+        cached(&agent, token).await.unwrap();
+        sleep(SECOND).await;
     }
     servers.1.lock().clear();
     drop(agent);
