@@ -68,7 +68,7 @@ impl Batching {
     /// Updates the voters from the current membership.
     pub(crate) fn update(&self, membership: &Membership) {
         let mut state = self.state.lock();
-        state.voters = membership.get_joint_config().to_vec();
+        state.voters.clone_from(membership.get_joint_config());
         state.followers.retain(|id, _| membership.get_node(id).is_some());
     }
 
