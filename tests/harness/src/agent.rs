@@ -83,10 +83,21 @@ impl AgentSpec {
     /// # Errors
     /// If the agent doesn't listen.
     pub fn connect(&self, token: Option<&str>) -> std::io::Result<Client> {
-        let connect = || Client::connect(self.http());
-        let client =
-            self.namespace.as_ref().map_or_else(connect, |it| namespace::within(it, connect));
-        Ok(client?.with_token(token))
+        Ok(self.on_its_machine(|| Client::connect(self.http()))?.with_token(token))
+    }
+
+    /// Opens a socket in the agent's network namespace, if it has one.
+    ///
+    /// # Errors
+    /// If `open` fails, or the kernel refuses.
+    pub fn on_its_machine<T: Send>(
+        &self,
+        open: impl FnOnce() -> std::io::Result<T> + Send,
+    ) -> std::io::Result<T> {
+        match &self.namespace {
+            Some(file) => namespace::within(file, open),
+            None => open(),
+        }
     }
 
     /// The DNS address.
