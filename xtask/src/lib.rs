@@ -180,8 +180,8 @@ const COMMANDS: &[Command] = &[
     #[cfg(target_os = "linux")]
     Command {
         name: "bench",
-        operands: "[NAME…] [--runs N] [--quick] [--no-build] [--binary PATH] [--original PATH] [--list] | --page [requests | failover | applications | sizes]… [--peer PATH]… [--quick] [--binary PATH]",
-        about: "run benchmarks and print a table of targets and measured values; --page: measure the production set-up beside each peer (HashiCorp's Consul or etcd), and write the page of benchmarks and the README's figures; with parts, the other figures stay",
+        operands: "[NAME…] [--runs N] [--quick] [--no-build] [--binary PATH] [--original PATH] [--list] | --page [requests | plain | spread | failover | applications | sizes]… [--peer PATH]… [--quick] [--binary PATH]",
+        about: "run benchmarks and print a table of targets and measured values; --page: measure this program beside each peer (HashiCorp's Consul, etcd, or a folder with ZooKeeper's jars), and write the page of benchmarks and the README's figures; with parts, the other figures stay",
         run: in_drills,
     },
     #[cfg(target_os = "linux")]

@@ -1,13 +1,20 @@
-//! Keep-alive HTTP/1.1 connections of the load generator, polled by one epoll instance.
+//! The connections of the load generator, polled by one epoll instance. They speak HTTP/1.1, or the protocol of a peer.
+
+mod etcd;
+pub(crate) mod grpc;
+mod protocol;
+pub(crate) mod zookeeper;
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
 use std::os::fd::OwnedFd;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 use rustix::event::epoll::{self, CreateFlags, EventData, EventFlags};
 use rustix::net::{self, AddressFamily, SocketType};
+
+pub(crate) use self::protocol::{Operation, Protocol};
 
 /// After this time a server counts as hung.
 const TIMEOUT: Duration = Duration::from_secs(120);
@@ -24,6 +31,17 @@ pub(crate) fn request(out: &mut Vec<u8>, method: &str, path: &str, body: &[u8]) 
     }
     out.extend_from_slice(b"\r\n");
     out.extend_from_slice(body);
+}
+
+/// Adds a token to a request.
+pub(crate) fn authorize(request: &mut Vec<u8>, token: &str) {
+    let line_end = find(request, b"\r\n", 0).expect("a request has a first line");
+    request.splice(line_end..line_end, format!("\r\nX-Consul-Token: {token}").into_bytes());
+}
+
+/// Returns the length as the binary protocols write it.
+fn length_of(bytes: &[u8]) -> [u8; 4] {
+    u32::try_from(bytes.len()).expect("a request is small").to_be_bytes()
 }
 
 /// A response, parsed as it arrives.
@@ -50,6 +68,12 @@ impl Response {
     /// Returns the beginning of what was received, for error messages.
     pub(crate) fn shown(&self) -> String {
         String::from_utf8_lossy(&self.bytes).chars().take(300).collect()
+    }
+
+    /// Fails unless the status is 200.
+    pub(crate) fn expect_success(&self) -> Result<()> {
+        ensure!(self.status == 200, "unexpected response: {}", self.shown());
+        Ok(())
     }
 
     /// Returns the body; with its chunk headers if it is chunked.
@@ -141,22 +165,14 @@ fn chunk_size(line: &[u8]) -> Result<usize> {
 }
 
 fn find(bytes: &[u8], needle: &[u8], from: usize) -> Option<usize> {
-    // Without optimization, iterator adapters cost several calls for each byte.
-    let (first, end) = (needle[0], bytes.len());
-    let mut at = from;
-    while at < end {
-        if bytes[at] == first && bytes[at..].starts_with(needle) {
-            return Some(at);
-        }
-        at += 1;
-    }
-    None
+    Some(from + memchr::memmem::find(bytes.get(from..)?, needle)?)
 }
 
 /// A connection with at most one outstanding request.
 #[derive(Debug)]
 pub(crate) struct Connection {
     stream: TcpStream,
+    protocol: Protocol,
     /// The request; the buffer is reused.
     pub(crate) out: Vec<u8>,
     written: usize,
@@ -165,11 +181,16 @@ pub(crate) struct Connection {
 }
 
 impl Connection {
-    fn new(stream: TcpStream) -> Result<Self> {
+    fn new(stream: TcpStream, protocol: Protocol) -> Result<Self> {
         stream.set_nodelay(true)?;
         stream.set_nonblocking(true)?;
-        let now = Instant::now();
-        Ok(Self { stream, out: Vec::new(), written: 0, response: Response::default(), sent: now })
+        let (out, response) = Default::default();
+        Ok(Self { stream, protocol, out, written: 0, response, sent: Instant::now() })
+    }
+
+    /// Writes the request for an operation.
+    pub(crate) fn encode(&mut self, operation: Operation<'_>) {
+        self.protocol.encode(operation, &mut self.out);
     }
 
     /// Returns true when the whole request is written.
@@ -191,7 +212,7 @@ impl Connection {
             match self.stream.read(scratch) {
                 Ok(0) => bail!("the server closed the connection before its response was complete"),
                 Ok(n) => {
-                    if self.response.push(&scratch[..n])? {
+                    if self.protocol.decode(&scratch[..n], &mut self.response)? {
                         return Ok(true);
                     }
                     if discards_body {
@@ -208,23 +229,28 @@ impl Connection {
     }
 }
 
-/// Connections to one address, served by one thread.
+/// Connections that one thread serves.
 pub(crate) struct Pool {
     epoll: OwnedFd,
     pub(crate) connections: Vec<Connection>,
     events: Vec<epoll::Event>,
     scratch: Vec<u8>,
     discards_bodies: bool,
+    /// The longest wait of [`Self::receive`].
+    timeout: Duration,
 }
 
 impl Pool {
+    /// How many of thousands of connections begin at once, which bounds the queues on both sides.
+    pub(crate) const BATCH: usize = 256;
+
     pub(crate) fn open(address: SocketAddr, count: usize) -> Result<Self> {
-        Self::connect(address, count, || TcpStream::connect(address))
+        Self::of_http(address, count, || TcpStream::connect(address))
     }
 
     /// Like [`Self::open`], with this source address.
     pub(crate) fn open_from(source: Ipv4Addr, address: SocketAddr, count: usize) -> Result<Self> {
-        Self::connect(address, count, || {
+        Self::of_http(address, count, || {
             let socket = net::socket(AddressFamily::INET, SocketType::STREAM, None)?;
             net::bind(&socket, &SocketAddr::from((source, 0)))?;
             net::connect(&socket, &address)?;
@@ -232,27 +258,45 @@ impl Pool {
         })
     }
 
-    fn connect(
+    fn of_http(
         address: SocketAddr,
         count: usize,
         open: impl Fn() -> std::io::Result<TcpStream>,
     ) -> Result<Self> {
-        let epoll = epoll::create(CreateFlags::CLOEXEC).context("creating an epoll")?;
-        let mut connections = Vec::with_capacity(count);
-        for at in 0..count {
-            let stream =
-                open().with_context(|| format!("connection {at} of {count} to {address}"))?;
-            let connection = Connection::new(stream)?;
-            epoll::add(&epoll, &connection.stream, EventData::new_u64(at as u64), EventFlags::IN)?;
-            connections.push(connection);
-        }
-        Ok(Self {
-            epoll,
-            connections,
+        let pool = Self::connect(&Protocol::Http { token: None }, count, TIMEOUT, |_| open());
+        pool.with_context(|| format!("connecting to {address}"))
+    }
+
+    /// Opens the n-th connection with `open`, and waits until all are ready for a request.
+    pub(crate) fn connect(
+        protocol: &Protocol,
+        count: usize,
+        timeout: Duration,
+        open: impl Fn(usize) -> std::io::Result<TcpStream>,
+    ) -> Result<Self> {
+        let mut pool = Self {
+            epoll: epoll::create(CreateFlags::CLOEXEC).context("creating an epoll")?,
+            connections: Vec::with_capacity(count),
             events: Vec::with_capacity(1024),
             scratch: vec![0; 256 * 1024],
             discards_bodies: false,
-        })
+            timeout,
+        };
+        let mut greeted = 0;
+        for at in 0..count {
+            let stream = open(at).with_context(|| format!("connection {at} of {count}"))?;
+            epoll::add(&pool.epoll, &stream, EventData::new_u64(at as u64), EventFlags::IN)?;
+            pool.connections.push(Connection::new(stream, protocol.clone())?);
+            if let Some(greeting) = protocol.greeting() {
+                pool.connections[at].out = greeting;
+                pool.send(at)?;
+                greeted += 1;
+            }
+            if greeted == Self::BATCH || at + 1 == count {
+                pool.receive(std::mem::take(&mut greeted), |_, _| Ok(()))?;
+            }
+        }
+        Ok(pool)
     }
 
     /// Drops bodies as they arrive, so that long lists cost this process no page faults.
@@ -277,8 +321,8 @@ impl Pool {
         let start = Instant::now();
         let mut complete = 0;
         while complete < count {
-            if start.elapsed() > TIMEOUT {
-                bail!("only {complete} of {count} responses within {TIMEOUT:?}");
+            if start.elapsed() > self.timeout {
+                bail!("only {complete} of {count} responses within {:?}", self.timeout);
             }
             complete += self.poll(Duration::from_millis(100), &mut done)?;
         }
@@ -402,6 +446,13 @@ pub(crate) fn succeed(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// Decodes hexadecimal digits, with any white space between them.
+    pub(super) fn hex(text: &str) -> Vec<u8> {
+        let digits = String::from_iter(text.split_whitespace());
+        let byte = |at: usize| u8::from_str_radix(&digits[at..at + 2], 16).unwrap();
+        (0..digits.len()).step_by(2).map(byte).collect()
+    }
 
     #[test]
     fn a_response_is_complete_at_its_last_byte_however_it_is_cut() {

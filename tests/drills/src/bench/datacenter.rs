@@ -4,7 +4,7 @@
 
 use super::connection::request;
 
-const PER_SERVICE: u64 = 100;
+pub(super) const PER_SERVICE: u64 = 100;
 const SERVICES_PER_TEN_GROUPS: u64 = 172;
 
 /// Returns the number of instances on the first `nodes` nodes.
@@ -16,7 +16,7 @@ pub(crate) fn instances(nodes: u64) -> u64 {
 #[derive(Debug)]
 pub(crate) struct Instance {
     node: u64,
-    service: String,
+    pub(super) service: String,
 }
 
 impl Instance {

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
 
-use super::connection::Pool;
+use super::connection::{Connection, Pool};
 
 /// When a load ends.
 #[derive(Debug, Clone, Copy)]
@@ -56,6 +56,15 @@ pub(crate) fn run(
     mut build: impl FnMut(u64, &mut Vec<u8>),
 ) -> Result<Report> {
     let mut pool = Pool::open(address, connections)?;
+    run_on(&mut pool, until, |number, connection| build(number, &mut connection.out))
+}
+
+/// Like [`run`], over open connections of any protocol.
+pub(crate) fn run_on(
+    pool: &mut Pool,
+    until: Until<'_>,
+    mut build: impl FnMut(u64, &mut Connection),
+) -> Result<Report> {
     let start = Instant::now();
     let more = |sent: u64| match until {
         Until::Time(time) => start.elapsed() < time,
@@ -66,9 +75,9 @@ pub(crate) fn run(
     };
     let mut sent = 0;
     let mut outstanding = 0;
-    for at in 0..connections {
+    for at in 0..pool.connections.len() {
         if more(sent) {
-            build(sent, &mut pool.connections[at].out);
+            build(sent, &mut pool.connections[at]);
             pool.send(at)?;
             sent += 1;
             outstanding += 1;
@@ -84,11 +93,9 @@ pub(crate) fn run(
             gap = gap.max(now.duration_since(last_response));
             last_response = now;
             latencies.push(now.duration_since(connection.sent).as_secs_f64() * 1e6);
-            if connection.response.status != 200 {
-                bail!("unexpected response: {}", connection.response.shown());
-            }
+            connection.response.expect_success()?;
             if more(sent) {
-                build(sent, &mut connection.out);
+                build(sent, connection);
                 sent += 1;
                 pool.send(at)?;
             } else {

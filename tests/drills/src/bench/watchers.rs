@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use anyhow::{Result, bail};
+use anyhow::Result;
 
 use super::Setup;
-use super::connection::{Connection, Pool, request};
+use super::connection::{Pool, request};
 use super::event_loop::LoopMetrics;
 use super::probe::{self, SMALL_REQUEST_MAX};
 use super::process::Agent;
@@ -17,15 +17,14 @@ const KEY: &str = "/v1/kv/watched/one";
 
 /// Sends a plain request on every connection and waits for all responses, from which each takes its index.
 fn query_all(pool: &mut Pool) -> Result<()> {
-    // In batches, to bound the unread responses on both sides.
     let count = pool.connections.len();
-    for start in (0..count).step_by(256) {
-        let end = (start + 256).min(count);
+    for start in (0..count).step_by(Pool::BATCH) {
+        let end = (start + Pool::BATCH).min(count);
         for at in start..end {
             request(&mut pool.connections[at].out, "GET", KEY, b"");
             pool.send(at)?;
         }
-        pool.receive(end - start, |pool, at| expect_success(&pool.connections[at]))?;
+        pool.receive(end - start, |pool, at| pool.connections[at].response.expect_success())?;
     }
     Ok(())
 }
@@ -36,13 +35,6 @@ fn watch(pool: &mut Pool, at: usize) -> Result<()> {
     let path = format!("{KEY}?wait=10m&index={}", connection.response.index);
     request(&mut connection.out, "GET", &path, b"");
     pool.send(at)
-}
-
-fn expect_success(connection: &Connection) -> Result<()> {
-    if connection.response.status != 200 {
-        bail!("unexpected response to a watcher: {}", connection.response.shown());
-    }
-    Ok(())
 }
 
 pub(super) fn one_key(setup: &Setup) -> Result<Vec<Measure>> {
@@ -84,14 +76,14 @@ fn wake_all(agent: &Agent, pool: &Pool, value: usize) -> Result<Duration> {
     let mut writer = Pool::open(agent.address, 1)?;
     request(&mut writer.connections[0].out, "PUT", KEY, value.to_string().as_bytes());
     let time = pool.time_until_readable(|| writer.send(0))?;
-    writer.receive(1, |writer, at| expect_success(&writer.connections[at]))?;
+    writer.receive(1, |writer, at| writer.connections[at].response.expect_success())?;
     Ok(time)
 }
 
 /// Checks the responses of all watchers and sends their next queries.
 fn watch_again(agent: &Agent, pool: &mut Pool) -> Result<()> {
     pool.receive(WATCHERS, |pool, at| {
-        expect_success(&pool.connections[at])?;
+        pool.connections[at].response.expect_success()?;
         watch(pool, at)
     })?;
     agent.settle_briefly()

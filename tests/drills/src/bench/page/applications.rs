@@ -1,14 +1,13 @@
 //! What applications notice of each event of the drill `unnoticed`.
 
-use super::figures::{OURS, Samples};
+use super::figures::Samples;
 use super::program::{Kind, Program};
 use super::reported;
 use crate::unnoticed::{self, EVENTS, Maker};
 
 /// Runs each event once for this program and for each of HashiCorp's.
 pub(super) fn measure(programs: &[Program], samples: &mut Samples) {
-    let compared = programs.iter().filter(|it| it.name == OURS || it.kind == Kind::HashiCorp);
-    let cases = EVENTS.iter().flat_map(|event| compared.clone().map(move |it| (event, it)));
+    let cases = EVENTS.iter().flat_map(|event| programs.iter().map(move |it| (event, it)));
     let measured = unnoticed::side_by_side(&Vec::from_iter(cases), |&(event, program)| {
         let maker = if program.kind == Kind::HashiCorp { Maker::HashiCorp } else { Maker::Ours };
         let run = || reported(program, || unnoticed::measure(&program.path, maker, event));

@@ -22,7 +22,7 @@ const LONGEST_BAR: f64 = 190.0;
 /// Returns an SVG image. It has a background of its own, so that it is readable on light and on dark pages.
 pub(super) fn draw(figures: &Figures) -> String {
     const TITLE: &str = "CPU time of all processes for one request, in µs (shorter is better)";
-    let panel_height = (figures.peers().count() + 3) * LINE_HEIGHT;
+    let panel_height = (figures.peers("requests").count() + 3) * LINE_HEIGHT;
     let (width, height) = (2 * PANEL_WIDTH, TOP + PANELS.len() / 2 * panel_height - LINE_HEIGHT);
     let mut lines = vec![
         format!(
@@ -43,7 +43,10 @@ pub(super) fn draw(figures: &Figures) -> String {
 }
 
 fn bars(figures: &Figures, row: &str) -> Vec<String> {
-    let all = [OURS].into_iter().chain(figures.peers()).map(|name| (name, figures.get(row, name)));
+    let all = [OURS]
+        .into_iter()
+        .chain(figures.peers("requests"))
+        .map(|name| (name, figures.get(row, name)));
     let all = Vec::from_iter(all.filter(|(_, figure)| *figure != Figure::Absent));
     let value = |figure| if let Figure::Measured(value) = figure { value } else { 0.0 };
     let largest = all.iter().map(|(_, figure)| value(*figure)).fold(f64::MIN_POSITIVE, f64::max);

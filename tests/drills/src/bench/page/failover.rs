@@ -8,9 +8,9 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result};
 use harness::{Network, TIMEOUT};
 
-use super::figures::{EIGHT_CORES, Samples};
+use super::figures::Samples;
 use super::program::Program;
-use super::system::System;
+use super::system::{CLIENT, System};
 use super::{Contender, at_once};
 use crate::bench::Setup;
 
@@ -42,10 +42,9 @@ const QUICK_TIMING: [Case; 2] = [
 
 /// Measures each case in a cluster of its own. The clusters mostly wait, so they all run at the same time.
 pub(super) fn measure(programs: &[Program], setup: &Setup, faults: u32, samples: &mut Samples) {
-    let compared = programs.iter().filter(|it| it.is_compared() && it.name != EIGHT_CORES);
-    let quick = compared.clone().filter(|it| it.is_consul());
+    let quick = programs.iter().filter(|it| it.is_consul());
     let quick = Vec::from_iter(quick.map(|it| Program { raft_multiplier: Some(1), ..it.clone() }));
-    let cases = compared.flat_map(|it| DEFAULT_TIMING.map(|case| (it, case)));
+    let cases = programs.iter().flat_map(|it| DEFAULT_TIMING.map(|case| (it, case)));
     let cases = cases.chain(quick.iter().flat_map(|it| QUICK_TIMING.map(|case| (it, case))));
     let all =
         at_once(cases, |(program, case)| (Contender::start(program, setup, Network::Routed), case));
@@ -69,7 +68,7 @@ fn prepare(system: &mut System) -> Result<(usize, usize)> {
     let (start, leader) = (Instant::now(), system.leader()?);
     // A member of etcd takes the place of the client agent. HashiCorp's client agent keeps the server that it has chosen.
     let entry = if system.program.is_consul() {
-        system.entry
+        CLIENT
     } else {
         (leader + 1) % system.cluster.agents.len()
     };
@@ -115,12 +114,24 @@ fn lose_leader(system: &mut System, is_silent: bool) -> Result<f64> {
     if is_silent {
         system.cluster.cut_off(leader..leader + 1)?;
     }
-    let (start, first) = (Instant::now(), OnceLock::new());
+    let start = Instant::now();
     system.cluster.agents[leader].kill();
-    let system = &*system;
+    time_to_next_write(system, &[entry], start)
+}
+
+/// Tries to write at these processes in turn, and returns the seconds from `start` to the first success.
+pub(super) fn time_to_next_write(
+    system: &System,
+    entries: &[usize],
+    start: Instant,
+) -> Result<f64> {
+    let first = &OnceLock::new();
     scope(|scope| {
-        while first.get().is_none() && start.elapsed() < TIMEOUT {
-            scope.spawn(|| {
+        for &entry in entries.iter().cycle() {
+            if first.get().is_some() || start.elapsed() > TIMEOUT {
+                break;
+            }
+            scope.spawn(move || {
                 if system.write(entry, ATTEMPT_TIMEOUT).is_ok() {
                     first.get_or_init(|| start.elapsed());
                 }

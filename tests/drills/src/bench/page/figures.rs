@@ -39,8 +39,8 @@ impl Samples {
         self.0.extend(other.0);
     }
 
-    pub(super) fn into_figures(self, facts: Value, peers: &[String]) -> Figures {
-        let mut all = json!({"peers": peers, "samples": {}});
+    pub(super) fn into_figures(self, facts: Value, part: &str, peers: &[&str]) -> Figures {
+        let mut all = json!({"peers": {part: peers}, "samples": {}});
         all["facts"] = facts;
         for ((row, column), values) in self.0 {
             all["samples"][row][column] = values.into_iter().map(|it| significant(it, 4)).collect();
@@ -57,11 +57,13 @@ pub(super) enum Figure {
     Failed,
     /// The program has no such operation.
     Absent,
+    /// No run has had this row.
+    Unmeasured,
 }
 
-/// The `facts` about a run, its `peers` in their order, and the `samples` of each row and column. A cell without samples has
-/// failed.
-#[derive(Debug)]
+/// The `facts` about the runs, the `peers` of each part in their order, and the `samples` of each row and column. A cell
+/// without samples has failed. A row without cells is one that the page already has, but that is yet to be measured.
+#[derive(Debug, Default)]
 pub(super) struct Figures(pub(super) Value);
 
 impl Figures {
@@ -69,9 +71,9 @@ impl Figures {
         Ok(Self(std::fs::read_to_string(root().join(FILE))?.parse()?))
     }
 
-    /// Takes the rows and the facts of a later run. Each row is replaced as a whole, so that its cells stay comparable.
+    /// Takes the rows, the peers and the facts of a later run. Each row is replaced as a whole, so that its cells stay comparable.
     pub(super) fn update(&mut self, later: &Self) {
-        for group in ["facts", "samples"] {
+        for group in ["facts", "peers", "samples"] {
             for (name, value) in later.0[group].as_object().into_iter().flatten() {
                 self.0[group][name] = value.clone();
             }
@@ -93,8 +95,8 @@ impl Figures {
         self.0["samples"].as_object().into_iter().flatten()
     }
 
-    pub(super) fn peers(&self) -> impl Iterator<Item = &str> {
-        self.0["peers"].as_array().into_iter().flatten().filter_map(Value::as_str)
+    pub(super) fn peers(&self, part: &str) -> impl Iterator<Item = &str> {
+        self.0["peers"][part].as_array().into_iter().flatten().filter_map(Value::as_str)
     }
 
     pub(super) fn fact(&self, name: &str) -> Option<String> {
@@ -104,6 +106,7 @@ impl Figures {
 
     pub(super) fn get(&self, row: &str, column: &str) -> Figure {
         match self.0["samples"][row][column].as_array() {
+            None if self.0["samples"][row] == json!({}) => Figure::Unmeasured,
             None => Figure::Absent,
             Some(samples) if samples.is_empty() => Figure::Failed,
             Some(samples) => {
@@ -129,6 +132,7 @@ impl std::fmt::Display for Figure {
             }
             Self::Failed => f.write_str("failed"),
             Self::Absent => f.write_str("–"),
+            Self::Unmeasured => f.write_str("not measured"),
         }
     }
 }

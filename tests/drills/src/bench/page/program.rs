@@ -17,49 +17,84 @@ pub(super) enum Kind {
     },
     HashiCorp,
     Etcd,
+    ZooKeeper,
     Relay,
+}
+
+/// What a cluster has beside its three servers.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum SetUp {
+    /// TLS between the processes. Consul also has ACLs, and so many client agents.
+    Production {
+        clients: usize,
+    },
+    Plain,
+}
+
+/// The year of each release that has been compared. A program doesn't tell its age.
+const YEARS: [(&str, u32); 3] =
+    [("Consul 1.7.3", 2020), ("etcd 3.4.16", 2021), ("ZooKeeper 3.9.6", 2026)];
+
+/// Returns the name of a column with the age of its release, and with the protocol where there is a choice.
+pub(super) fn described(name: &str) -> String {
+    let mut text = name.to_owned();
+    if let Some((_, year)) = YEARS.iter().find(|(release, _)| *release == name) {
+        text += &format!(", from {year}");
+    }
+    if name.starts_with("etcd ") {
+        text += ", through gRPC";
+    }
+    text
 }
 
 #[derive(Debug, Clone)]
 pub(super) struct Program {
     pub(super) name: String,
+    /// The binary, or the folder of ZooKeeper's jars.
     pub(super) path: PathBuf,
     pub(super) kind: Kind,
+    pub(super) set_up: SetUp,
     /// Replaces the default timing of Consul.
     pub(super) raft_multiplier: Option<u32>,
 }
 
 impl Program {
-    /// Returns the variants of this program, and the relay.
+    fn new(name: &str, path: &Path, kind: Kind) -> Self {
+        let set_up = SetUp::Production { clients: 1 };
+        Self { name: name.to_owned(), path: path.to_owned(), kind, set_up, raft_multiplier: None }
+    }
+
+    /// Returns this program, then its variants, and the relay.
     pub(super) fn ours(path: &Path) -> Result<Vec<Self>> {
-        let variant = |name: &str, cores, has_history| Self {
-            name: name.to_owned(),
-            path: path.to_owned(),
-            kind: Kind::Ours { cores, has_history },
-            raft_multiplier: None,
-        };
-        let relay = variant(RELAY, None, false);
         Ok(vec![
-            variant(OURS, None, true),
-            variant(EIGHT_CORES, Some(8), true),
-            variant(NO_HISTORY, None, false),
-            Self { path: std::env::current_exe()?, kind: Kind::Relay, ..relay },
+            Self::new(OURS, path, Kind::Ours { cores: None, has_history: true }),
+            Self::new(EIGHT_CORES, path, Kind::Ours { cores: Some(8), has_history: true }),
+            Self::new(NO_HISTORY, path, Kind::Ours { cores: None, has_history: false }),
+            Self::new(RELAY, &std::env::current_exe()?, Kind::Relay),
         ])
     }
 
-    /// Asks a binary what it is.
-    pub(super) fn peer(path: PathBuf) -> Result<Self> {
-        let (name, kind) = identify(&printed(&path, &["--version"])?).with_context(|| {
-            format!("{} is neither HashiCorp's Consul, from 1.0 on, nor etcd", path.display())
+    /// Asks a binary, or a folder of jars, what it is.
+    pub(super) fn peer(path: &Path) -> Result<Self> {
+        const VERSION_CLASS: &str = "org.apache.zookeeper.version.VersionInfoMain";
+        let shown = path.display();
+        let version = if path.is_dir() {
+            printed(Path::new("java"), &["-cp", &format!("{shown}/*"), VERSION_CLASS])
+                .with_context(|| format!("asking the jars in {shown} for ZooKeeper's version"))?
+        } else {
+            printed(path, &["--version"])?
+        };
+        let (name, kind) = identify(&version).with_context(|| {
+            format!("{shown} is neither HashiCorp's Consul from 1.0 on, nor etcd, nor ZooKeeper")
         })?;
-        Ok(Self { name, path, kind, raft_multiplier: None })
+        Ok(Self::new(&name, path, kind))
     }
 
     pub(super) fn is_consul(&self) -> bool {
         matches!(self.kind, Kind::Ours { .. } | Kind::HashiCorp)
     }
 
-    /// Whether it stands in all tables. The others only explain the cost of a write.
+    /// Whether it stands in all tables of its part. The others only explain the cost of a write.
     pub(super) fn is_compared(&self) -> bool {
         !matches!(self.kind, Kind::Ours { has_history: false, .. } | Kind::Relay)
     }
@@ -75,6 +110,9 @@ fn identify(version: &str) -> Option<(String, Kind)> {
     if let Some(number) = line.strip_prefix("etcd Version: ") {
         return Some((format!("etcd {number}"), Kind::Etcd));
     }
+    if let Some(build) = line.strip_prefix("Apache ZooKeeper, version ") {
+        return Some((format!("ZooKeeper {}", build.split(' ').next()?), Kind::ZooKeeper));
+    }
     let number = line.strip_prefix("Consul v").filter(|it| !it.starts_with("0."))?;
     Some((format!("Consul {}", number.split([' ', '-']).next()?), Kind::HashiCorp))
 }
@@ -88,6 +126,10 @@ mod tests {
         for (version, expected) in [
             ("Consul v1.7.3\nProtocol 2", Some(("Consul 1.7.3", Kind::HashiCorp))),
             ("etcd Version: 3.4.16\nGit SHA: 0", Some(("etcd 3.4.16", Kind::Etcd))),
+            (
+                "Apache ZooKeeper, version 3.9.6 2026-09-03 19:29 UTC",
+                Some(("ZooKeeper 3.9.6", Kind::ZooKeeper)),
+            ),
             ("Consul v0.7.1", None),
             ("Consul v1.22.0\nBuild 0.5.0 (Rust, an independent implementation)", None),
             ("", None),

@@ -5,16 +5,17 @@
 //! | `{NAME}` | a fact about the run |
 //! | `{ROW: COLUMNS}` | the cells of a row; the rows `heading` and `rule` begin a table |
 //! | `{heading TEXT: COLUMNS}` | headings that begin with this text |
+//! | `{releases: COLUMNS}` | headings that also say how old each release is |
 //!
-//! The columns are `ours`, `consuls` (ours and HashiCorp's), `peers` (ours and all peers), `all` (also with the threads of
-//! eight cores) or `writes` (ours with and without history, and the relay). The templates are read at run time. After a
-//! change to one, run the test below with `UPDATE_DOCS=1`.
+//! The columns are the name of a part (ours and that part's peers), `ours`, `all` (those of `requests`, and ours with the
+//! threads of eight cores) or `writes` (ours with and without history, and the relay). The templates are read at run time.
+//! After a change to one, run the test below with `UPDATE_DOCS=1`.
 
 use anyhow::{Context, Result, bail, ensure};
 use xtask::cargo::root;
 
-use super::chart;
 use super::figures::{EIGHT_CORES, Figures, NO_HISTORY, OURS, RELAY};
+use super::{PARTS, chart, program};
 
 const TEMPLATES: &str = "tests/drills/src/bench/page";
 
@@ -59,21 +60,19 @@ fn expand(name: &str, figures: &Figures) -> Result<String> {
         return figures.fact(name).context("the run has no such fact");
     };
     let (row, prefix) = row.split_once(' ').unwrap_or((row, ""));
-    let is_known = ["heading", "rule"].contains(&row) || figures.rows().any(|it| it.0 == row);
+    let is_known =
+        ["heading", "releases", "rule"].contains(&row) || figures.rows().any(|it| it.0 == row);
     ensure!(is_known, "the run has no such row");
     let columns: Vec<&str> = match columns {
         "ours" => vec![OURS],
-        "consuls" => [OURS]
-            .into_iter()
-            .chain(figures.peers().filter(|it| it.starts_with("Consul")))
-            .collect(),
-        "peers" => [OURS].into_iter().chain(figures.peers()).collect(),
-        "all" => [OURS, EIGHT_CORES].into_iter().chain(figures.peers()).collect(),
+        "all" => [OURS, EIGHT_CORES].into_iter().chain(figures.peers("requests")).collect(),
         "writes" => vec![OURS, NO_HISTORY, RELAY],
+        part if PARTS.contains(&part) => [OURS].into_iter().chain(figures.peers(part)).collect(),
         _ => bail!("there are no such columns"),
     };
     let cell = |column: &str| match row {
         "heading" => format!("{prefix} {column}").trim_start().to_owned(),
+        "releases" => program::described(column),
         "rule" => "---:".to_owned(),
         _ => figures.get(row, column).to_string(),
     };
@@ -94,17 +93,21 @@ mod tests {
         }
         samples.add("Consul 1.7.3", ["get"], Some([12_345.0]));
         samples.add("Consul 1.14.0", ["get"], None);
-        let peers = ["Consul 1.7.3", "Consul 1.14.0", "etcd 3.4.16"].map(str::to_owned);
-        samples.into_figures(json!({"release": "0.5.0", "rounds": 3}), &peers)
+        let peers = ["Consul 1.7.3", "Consul 1.14.0", "etcd 3.4.16"];
+        samples.into_figures(json!({"release": "0.5.0", "rounds": 3}), "requests", &peers)
     }
 
     #[test]
     fn a_template_gets_facts_and_medians() {
         for (template, expected) in [
             ("{release} in {rounds} rounds", "0.5.0 in 3 rounds"),
-            ("| {get: peers} |", "| 12 | 12,300 | failed | – |"),
+            ("| {get: requests} |", "| 12 | 12,300 | failed | – |"),
             ("{heading: ours}\n{rule: writes}", "this program\n---: | ---: | ---:"),
-            ("{heading a,: consuls}", "a, this program | a, Consul 1.7.3 | a, Consul 1.14.0"),
+            ("{heading a,: writes}", "a, this program | a, without history and backup | a, relay"),
+            (
+                "{releases: requests}",
+                "this program | Consul 1.7.3, from 2020 | Consul 1.14.0 | etcd 3.4.16, from 2021, through gRPC",
+            ),
         ] {
             assert_eq!(fill(template, &figures()).unwrap(), expected);
         }
@@ -112,12 +115,15 @@ mod tests {
     }
 
     #[test]
-    fn a_later_run_replaces_only_its_own_rows() {
+    fn a_later_run_replaces_only_its_own_rows_and_peers() {
         let (mut figures, mut samples) = (figures(), Samples::default());
+        figures.0["samples"]["put"] = json!({});
+        assert_eq!(fill("{put: plain}", &figures).unwrap(), "not measured");
         samples.add(OURS, ["put"], Some([7.0]));
-        figures.update(&samples.into_figures(json!({"rounds": 1}), &[]));
-        let filled = fill("{release} {rounds} {get: ours} {put: ours}", &figures).unwrap();
-        assert_eq!(filled, "0.5.0 1 12 7");
+        samples.add("ZooKeeper 3.9.6", ["put"], Some([9.0]));
+        figures.update(&samples.into_figures(json!({"rounds": 1}), "plain", &["ZooKeeper 3.9.6"]));
+        let filled = fill("{release} {rounds}, {get: requests}, {put: plain}", &figures).unwrap();
+        assert_eq!(filled, "0.5.0 1, 12 | 12,300 | failed | –, 7 | 9");
     }
 
     #[test]

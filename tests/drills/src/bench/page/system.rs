@@ -1,24 +1,27 @@
-//! The system under test, which is the processes of one program: three servers and, except for etcd, a client agent.
+//! The system under test, which is the processes of one program: three servers and, in Consul's production set-up, client
+//! agents.
 
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::TcpStream;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use harness::{Agent, AgentSpec, Cluster, ClusterConfig, Host, Network, TIMEOUT, hosts, retry};
 use serde_json::json;
 
-use super::program::{Kind, Program};
-use crate::bench::connection::request;
+use super::peers;
+use super::program::{Kind, Program, SetUp};
+use crate::bench::by_hand;
+use crate::bench::connection::{Connection, Operation, Pool, Protocol, authorize, request};
 use crate::bench::event_loop::{self, LoopMetrics};
-use crate::bench::load::{Until, run};
+use crate::bench::kv::key;
+use crate::bench::load::{Until, run_on};
 use crate::bench::million::MEGABYTE;
 use crate::bench::process::{cpu_since, status_of, thread_times};
-use crate::bench::{by_hand, relay};
 
-const SERVERS: usize = 3;
+pub(super) const SERVERS: usize = 3;
 
-/// The position of the client agent.
+/// The position of the first client agent.
 pub(super) const CLIENT: usize = SERVERS;
 
 /// How often HashiCorp's client agent is restarted to make it call a follower.
@@ -35,35 +38,41 @@ const RULES: &str = r#"
 
 pub(super) struct System {
     pub(super) program: Program,
-    /// The servers, and then the client agent. Their methods send the management token.
+    /// The servers, and then the client agents. Their methods send the management token.
     pub(super) cluster: Cluster,
-    /// The position of the process that the application asks.
-    pub(super) entry: usize,
+    /// The positions of the processes that the application asks. Its connections take them in turn.
+    pub(super) entries: Vec<usize>,
     /// The application's token.
     token: Option<String>,
 }
 
 impl System {
     pub(super) fn start(program: &Program, scratch: &Path, network: Network) -> Result<Self> {
-        let hosts = hosts(network, SERVERS + 1)?;
-        let empty = || Cluster::new(&ClusterConfig::default().below(scratch));
-        let cluster = match program.kind {
-            Kind::Ours { .. } | Kind::HashiCorp => consul(program, hosts, scratch)?,
-            Kind::Etcd => etcd(program, &hosts[..SERVERS], empty())?,
-            Kind::Relay => relay(program, &hosts, empty()),
+        let clients = match program.set_up {
+            SetUp::Production { clients } => clients,
+            SetUp::Plain => 0,
         };
-        let entry = cluster.agents.len() - 1;
-        let mut system = Self { program: program.clone(), cluster, entry, token: None };
+        let hosts = hosts(network, SERVERS + clients)?;
+        let mut cluster = Cluster::new(&ClusterConfig::default().below(scratch));
+        let (servers, folder) = (&hosts[..SERVERS], cluster.directory());
+        match program.kind {
+            Kind::Ours { .. } | Kind::HashiCorp => cluster = consul(program, hosts, scratch)?,
+            Kind::Etcd => cluster.agents = peers::etcd(program, servers, folder)?,
+            Kind::ZooKeeper => cluster.agents = peers::zookeeper(program, servers, folder)?,
+            Kind::Relay => cluster.agents = peers::relay(program, &hosts, folder),
+        }
+        let entries = vec![cluster.agents.len() - 1];
+        let mut system = Self { program: program.clone(), cluster, entries, token: None };
         system.heal()?;
         if system.program.kind == Kind::HashiCorp {
             by_hand::open_dns(&system.cluster.agents[0])?;
         }
-        if system.program.is_consul() {
+        if system.program.is_consul() && system.program.set_up != SetUp::Plain {
             let write = |path, body| by_hand::put_acl(&system.cluster.agents[0], path, &body);
             write("policy", json!({"Name": "application", "Rules": RULES}))?;
             let token = write("token", json!({"Policies": [{"Name": "application"}]}))?;
             system.token = Some(token["SecretID"].as_str().context("a new token")?.to_owned());
-            retry(TIMEOUT, "the token is valid", || system.write(system.entry, TIMEOUT))?;
+            retry(TIMEOUT, "the token is valid", || system.write(CLIENT, TIMEOUT))?;
             let mut application =
                 system.cluster.agents[CLIENT].spec.connect(system.token.as_deref())?;
             let denied = application.request("PUT", "/v1/kv/secret/key", b"", TIMEOUT)?;
@@ -72,51 +81,73 @@ impl System {
         Ok(system)
     }
 
-    /// The HTTP address that the application asks.
-    pub(super) fn address(&self) -> SocketAddr {
-        self.cluster.agents[self.entry].spec.http()
-    }
-
-    /// Writes a request of the application, with its token.
-    pub(super) fn request(&self, out: &mut Vec<u8>, method: &str, path: &str, body: &[u8]) {
-        request(out, method, path, body);
-        if let Some(token) = &self.token {
-            // Before the empty line.
-            let at = out.len() - body.len() - 2;
-            out.splice(at..at, format!("X-Consul-Token: {token}\r\n").into_bytes());
+    /// Returns the protocol of the application, with its token.
+    pub(super) fn protocol(&self) -> Protocol {
+        match self.program.kind {
+            Kind::Ours { .. } | Kind::HashiCorp | Kind::Relay => {
+                Protocol::Http { token: self.token().map(str::to_owned) }
+            }
+            Kind::Etcd => Protocol::Etcd(Default::default()),
+            Kind::ZooKeeper => Protocol::ZooKeeper(Default::default()),
         }
     }
 
-    /// Writes a key at one process, on a new connection.
+    /// Returns the application's token, or the management token until that exists.
+    fn token(&self) -> Option<&str> {
+        self.token.as_deref().or(self.cluster.token())
+    }
+
+    /// Opens connections of the application to these processes in turn.
+    pub(super) fn connect(&self, positions: &[usize], count: usize) -> Result<Pool> {
+        let spec = |number: usize| &self.cluster.agents[positions[number % positions.len()]].spec;
+        Pool::connect(&self.protocol(), count, TIMEOUT, |number| open_socket(spec(number)))
+    }
+
+    /// Writes an HTTP request of the application, with its token.
+    pub(super) fn request(&self, out: &mut Vec<u8>, method: &str, path: &str, body: &[u8]) {
+        request(out, method, path, body);
+        self.authorize(out);
+    }
+
+    /// Adds the application's token to an HTTP request.
+    pub(super) fn authorize(&self, request: &mut Vec<u8>) {
+        if let Some(token) = self.token() {
+            authorize(request, token);
+        }
+    }
+
+    /// Writes a new key at one process, on a new connection.
     pub(super) fn write(&self, at: usize, timeout: Duration) -> Result<()> {
         self.writer(at)(timeout)
     }
 
     /// Returns a function that does what [`Self::write`] does.
     pub(super) fn writer(&self, at: usize) -> impl Fn(Duration) -> Result<()> + Send + use<> {
-        let (method, path) = match self.program.kind {
-            Kind::Etcd => ("POST", "/v3/kv/put"),
-            Kind::Ours { .. } | Kind::HashiCorp | Kind::Relay => ("PUT", "/v1/kv/probe"),
-        };
-        let agent = &self.cluster.agents[at];
-        let (spec, token) = (agent.spec.clone(), self.token.clone().or(agent.token.clone()));
+        let (spec, protocol) = (self.cluster.agents[at].spec.clone(), self.protocol());
         move |timeout| {
-            let mut client = spec.connect(token.as_deref())?;
-            let response = client.request(method, path, br#"{"key": "cHJvYmU="}"#, timeout)?;
-            ensure!(response.status == 200, "{}: {}", response.status, response.text());
-            Ok(())
+            let mut pool = Pool::connect(&protocol, 1, timeout, |_| open_socket(&spec))?;
+            let key = format!("probe-{}", std::time::UNIX_EPOCH.elapsed()?.as_nanos());
+            let pairs = &[(key, b"x".to_vec())];
+            pool.connections[0].encode(Operation::Write { pairs, are_new: true });
+            pool.send(0)?;
+            pool.receive(1, |pool, at| pool.connections[at].response.expect_success())
         }
     }
 
     /// Returns the position of the leading server. Only Consul has the endpoint that the cluster asks.
     pub(super) fn leader(&self) -> Result<usize> {
-        match self.program.kind {
-            Kind::Ours { .. } | Kind::HashiCorp => self.cluster.try_leader(),
-            Kind::Etcd => {
-                self.cluster.agents.iter().position(leads_etcd).context("no member leads")
+        let leads = match self.program.kind {
+            Kind::Ours { .. } | Kind::HashiCorp => return self.cluster.try_leader(),
+            Kind::Relay => return Ok(0),
+            Kind::Etcd => peers::leads_etcd,
+            Kind::ZooKeeper => peers::leads_zookeeper,
+        };
+        for (at, server) in self.cluster.agents.iter().enumerate() {
+            if leads(server)? {
+                return Ok(at);
             }
-            Kind::Relay => Ok(0),
         }
+        bail!("no server leads")
     }
 
     /// Ends all faults, starts the processes that don't run, and waits until all servers are healthy voters.
@@ -145,19 +176,25 @@ impl System {
         }
     }
 
-    /// Makes the requests to a peer pass a follower, as two of three do if a server is chosen at random.
+    /// Makes the requests to a peer pass a follower, as two of three do if a server is chosen at random. Plain
+    /// servers are all asked, the leader first.
     pub(super) fn choose_path(&mut self) -> Result<()> {
-        if self.program.kind == Kind::Etcd {
-            self.entry = (self.leader()? + 1) % SERVERS;
+        if self.program.set_up == SetUp::Plain {
+            let leader = self.leader()?;
+            self.entries = (0..SERVERS).map(|offset| (leader + offset) % SERVERS).collect();
+        } else if self.program.kind == Kind::Etcd {
+            self.entries = vec![(self.leader()? + 1) % SERVERS];
         }
         if self.program.kind != Kind::HashiCorp {
             return Ok(());
         }
         // The client agent chooses when it starts. The server that it calls answers its stale reads alone.
         for _ in 0..RESTARTS_MAX {
-            let read = |_, out: &mut Vec<u8>| self.request(out, "GET", "/v1/kv/probe?stale", b"");
-            let (_, cpu) =
-                self.cpu_during(|| run(self.address(), 16, Until::Count(1_000), read))?;
+            let read = |_, connection: &mut Connection| {
+                connection.encode(Operation::Read { key: &key(0), is_stale: true });
+            };
+            let mut pool = self.connect(&[CLIENT], 16)?;
+            let (_, cpu) = self.cpu_during(|| run_on(&mut pool, Until::Count(1_000), read))?;
             if (0..SERVERS).max_by_key(|at| cpu[*at]) != Some(self.leader()?) {
                 return Ok(());
             }
@@ -222,21 +259,36 @@ impl System {
     }
 }
 
-/// Returns a cluster of Consul. Our agents are started, since each needs a join token from the first.
+fn open_socket(spec: &AgentSpec) -> std::io::Result<TcpStream> {
+    spec.on_its_machine(|| TcpStream::connect_timeout(&spec.http(), TIMEOUT))
+}
+
+/// Returns a cluster of Consul. Our agents of the production set-up are started, since each needs a join token from the first.
 fn consul(program: &Program, hosts: Vec<Host>, scratch: &Path) -> Result<Cluster> {
+    let count = hosts.len();
     let config = ClusterConfig::servers(SERVERS)
-        .clients(1)
+        .clients(count - SERVERS)
         .on_hosts(hosts)
-        .running(vec![program.path.clone(); SERVERS + 1])
-        .below(scratch)
-        // The attempts to write during a failover can be more than the default of 200.
-        .with(&json!({"limits": {"http_max_conns_per_client": 10_000}}));
+        .running(vec![program.path.clone(); count])
+        .below(scratch);
+    if program.set_up == SetUp::Plain {
+        let mut cluster = Cluster::new(&config.plain().with(&json!({"log_level": "warn"})));
+        for server in &mut cluster.agents {
+            // The default timing.
+            server.spec.settings.remove("performance");
+        }
+        return Ok(cluster);
+    }
+    // The attempts to write during a failover can be more than the default of 200.
+    let config = config.with(&json!({"limits": {"http_max_conns_per_client": 10_000}}));
     let (mut cluster, cores) = match program.kind {
         Kind::Ours { cores, has_history } => {
             let config = config.with(&json!({"history": {"bootstrap": has_history}}));
             (Cluster::new(&ClusterConfig { has_backup: has_history, ..config }), cores)
         }
-        Kind::HashiCorp | Kind::Etcd | Kind::Relay => (by_hand::cluster(&config)?, None),
+        Kind::HashiCorp | Kind::Etcd | Kind::ZooKeeper | Kind::Relay => {
+            (by_hand::cluster(&config)?, None)
+        }
     };
     for agent in &mut cluster.agents {
         agent.spec.cores = cores;
@@ -246,68 +298,7 @@ fn consul(program: &Program, hosts: Vec<Host>, scratch: &Path) -> Result<Cluster
         }
     }
     if program.kind != Kind::HashiCorp {
-        (0..=CLIENT).for_each(|at| cluster.start(at));
+        (0..count).for_each(|at| cluster.start(at));
     }
     Ok(cluster)
-}
-
-fn leads_etcd(member: &Agent) -> bool {
-    let Ok(status) = member.try_request("POST", "/v3/maintenance/status", b"{}") else {
-        return false;
-    };
-    let status = status.json();
-    status["leader"] == status["header"]["member_id"]
-}
-
-/// Fills an empty cluster with the members of etcd, with TLS between them.
-fn etcd(program: &Program, hosts: &[Host], mut cluster: Cluster) -> Result<Cluster> {
-    let folder = cluster.directory();
-    // On loopback, outgoing connections have the address 127.0.0.1, which etcd compares with the certificate.
-    let addresses = hosts.iter().map(|host| host.address).chain([Ipv4Addr::LOCALHOST]);
-    by_hand::make_certificates(folder, &Vec::from_iter(addresses))?;
-    let members = hosts.iter().map(|host| format!("{0}=https://{0}:8300", host.address));
-    let members = Vec::from_iter(members).join(",");
-    let flags = |spec: &AgentSpec| {
-        let (name, http, peer) = (spec.address, spec.http(), spec.server());
-        format!(
-            "--name {name} --data-dir data --logger zap --log-level error --initial-cluster {members} \
-             --listen-client-urls http://{http} --advertise-client-urls http://{http} \
-             --listen-peer-urls https://{peer} --initial-advertise-peer-urls https://{peer} --peer-client-cert-auth \
-             --peer-trusted-ca-file ../ca.pem --peer-cert-file ../server.pem --peer-key-file ../server.key"
-        )
-    };
-    cluster.agents = hosts.iter().map(|host| other_process(program, host, folder, flags)).collect();
-    Ok(cluster)
-}
-
-/// Fills an empty cluster with the processes of the relay, the leader first.
-fn relay(program: &Program, hosts: &[Host], mut cluster: Cluster) -> Cluster {
-    let folder = cluster.directory();
-    let [leader, one, other, agent] = [0, 1, 2, CLIENT].map(|at| hosts[at].address);
-    let roles = [
-        format!("leader {leader}:8300 log {one}:8300 {other}:8300"),
-        format!("follower {one}:8300 log"),
-        format!("follower {other}:8300 log"),
-        format!("agent {agent}:8500 {leader}:8300"),
-    ];
-    let process = |(host, role)| {
-        other_process(program, host, folder, |_| format!("{} {role}", relay::COMMAND))
-    };
-    cluster.agents = hosts.iter().zip(roles).map(process).collect();
-    cluster
-}
-
-/// Returns a process that is no agent, but is started, asked and killed as one. A shell replaces the arguments of an agent.
-fn other_process(
-    program: &Program,
-    host: &Host,
-    folder: &Path,
-    arguments: impl Fn(&AgentSpec) -> String,
-) -> Agent {
-    let mut spec =
-        AgentSpec::new(&program.path, &host.address.to_string(), host.address, host.ports);
-    spec.namespace.clone_from(&host.namespace);
-    let script = format!(r#"exec "$0" {}"#, arguments(&spec));
-    spec.command_prefix = vec!["sh".to_owned(), "-c".to_owned(), script];
-    Agent::new(folder, spec)
 }
