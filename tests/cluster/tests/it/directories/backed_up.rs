@@ -22,6 +22,7 @@ const UNFINISHED_0_6_0: Archive =
 const FINISHED_0_6_0: Archive =
     Archive { file: "format-4-39f9ef1-finished.tar.gz", time: 1_799_125_080 };
 const RELEASE_0_7_0: Archive = Archive { file: "format-5-0.7.0.tar.gz", time: 1_799_178_600 };
+const RELEASE_0_8_0: Archive = Archive { file: "format-6-0.8.0.tar.gz", time: 1_799_568_300 };
 
 /// Where the agents ran. The servers have recorded the whole paths of their stores.
 const DIRECTORY: &str = "/run/recording";
@@ -80,7 +81,7 @@ impl Moment {
         }
     }
 
-    /// Checks that the recorded tokens and auth methods work, and that what was barred still is.
+    /// Checks that the recorded tokens, join tokens and auth methods work, and that what was barred still is.
     fn check_access(&self, agent: &Agent) {
         for token in self.recorded["Tokens"].as_object().unwrap().values() {
             expect_write(agent, token.as_str().unwrap());
@@ -94,6 +95,12 @@ impl Moment {
             assert!(response.text().contains("revoked"), "{}", response.text());
         }
         let barred = Vec::from_iter(self.texts("Revoked").map(|it| self.recording.start(it)));
+        for name in self.recorded["Joining"].as_array().into_iter().flatten() {
+            let name = name.as_str().unwrap();
+            let _joining = self.recording.start(name);
+            let node = json!({"Node": {"Node": name}});
+            self.recording.expect(agent, &format!("catalog/node/{name}"), &node, &[]);
+        }
         barred.iter().for_each(expect_refusal);
     }
 
@@ -128,9 +135,27 @@ impl Moment {
     /// Checks that the servers have the state that the recorded restore has replaced, if the release kept one.
     fn undo_restore(&self, server: &Agent) {
         let Some(restore) = self.recorded.get("Restore") else { return };
+        if let Some(losses) = restore.get("Losses") {
+            self.recording.expect(server, "history/status", &json!({"Losses": losses}), &[]);
+        }
         self.recording.run(server, &["history", "undo", &restore["Index"].to_string()]);
         let replaced = &restore["Replaced"];
         self.expect_keys(server, replaced["Name"].as_str().unwrap(), &replaced["Keys"]);
+    }
+
+    /// Checks that the recorded recovery, if there is one, still waits for its acknowledgement.
+    fn acknowledge_recovery(&self, server: &Agent) {
+        let Some(recovery) = self.recorded["Recovery"].as_str() else { return };
+        let output = self.recording.run(server, &["operator", "recover", "-acknowledge"]);
+        assert!(output.contains(recovery), "{output}");
+    }
+
+    /// Checks that a rebuild has claimed the first store behind its recorded attempts, if it has any.
+    fn expect_claim(&self) {
+        let Some(count) = self.recorded["Attempts"].as_u64() else { return };
+        let path = format!("stores/near/attempts/{:020}.json", u64::MAX - (count + 1));
+        let record: Value = serde_json::from_str(&self.recording.read(&path)).unwrap();
+        assert_eq!(record["Kind"], "claim");
     }
 
     /// Checks that the tokens that were deleted after `saved.snap` haven't returned with it.
@@ -181,6 +206,7 @@ fn restore_points(archive: Archive) {
     with_moment(archive, "rebuilt", |moment| {
         let [server, client] = ["s1", "c4"].map(|name| moment.recording.start(name));
         moment.compare(&client, &[], &MOVES_ON);
+        moment.acknowledge_recovery(&server);
         moment.check_backup(&server);
         moment.restore(&server, &[], "saved.snap");
         moment.expect_keys(&server, "saved", &moment.recorded["Saved"]);
@@ -197,6 +223,9 @@ fn rebuild(archive: Archive) {
     with_moment(archive, "rebuilt", |moment| {
         let mut server = moment.recording.agent("s1");
         server.wipe();
+        // `-restore` needs `init`, and refuses a join token.
+        server.spec.settings.remove("join_token_file");
+        server.spec.settings.insert("init".to_owned(), json!(true));
         server.spec.flags = vec![
             format!("-restore={DIRECTORY}/stores/far"),
             format!("-identity={DIRECTORY}/recovery.key"),
@@ -204,10 +233,12 @@ fn rebuild(archive: Archive) {
         server.start();
         let client = moment.recording.start("c4");
         // A backup lacks history and autopilot's rules, and the server joins anew with another token.
-        let except = ["history/", "operator/", "acl/tokens"];
+        let except = ["history/", "operator/autopilot", "operator/authority", "acl/tokens"];
         // A restore changes indexes, and sorts a session's checks by whether they have a service.
         let volatile = ["CreateIndex", "ModifyIndex", "NodeChecks", "ServiceChecks"];
         moment.compare(&client, &except, &volatile);
+        moment.expect_claim();
+        moment.acknowledge_recovery(&server);
         moment.check_access(&client);
         moment.check_backup(&server);
     });
@@ -292,6 +323,62 @@ fn a_client_agent_removes_the_dns_copies_of_release_0_7_0() {
         wait_until(TIMEOUT, "the file is gone", || {
             (!path.exists()).then_some(()).ok_or("it exists".to_owned())
         });
+    });
+}
+
+#[test]
+fn three_servers_and_a_client_agent_open_release_0_8_0() {
+    open_cluster(RELEASE_0_8_0);
+}
+
+#[test]
+fn a_rebuilt_server_opens_release_0_8_0_and_restores_its_points() {
+    restore_points(RELEASE_0_8_0);
+}
+
+#[test]
+fn a_cluster_is_rebuilt_from_a_store_of_release_0_8_0() {
+    rebuild(RELEASE_0_8_0);
+}
+
+#[test]
+fn a_client_agent_without_servers_answers_from_the_copies_of_release_0_8_0() {
+    with_moment(RELEASE_0_8_0, "cluster", |moment| {
+        let client = moment.recording.start("c4");
+        let copies = moment.recorded["Copies"].as_object().unwrap();
+        assert_eq!(copies.len(), 3);
+        for (path, response) in copies {
+            moment.recording.expect(&client, path, response, &[]);
+        }
+    });
+}
+
+/// No other agent runs, so only the standby's files know of them.
+#[test]
+fn a_standby_of_release_0_8_0_knows_the_voters_and_their_memory() {
+    with_moment(RELEASE_0_8_0, "cluster", |moment| {
+        let standby = moment.recording.start("s5");
+        let (mut members, mut rooms) = (Vec::new(), Vec::new());
+        for room in moment.list("Servers") {
+            let is_voter = room["Name"] != "s5";
+            members.push(json!({"Node": room["Name"], "Voter": is_voter}));
+            // The standby's own memory is that of this machine.
+            rooms.push(if is_voter { room.clone() } else { json!({"Name": "s5"}) });
+        }
+        for (path, servers) in [("raft/configuration", members), ("capacity", rooms)] {
+            let expected = json!({"Servers": servers});
+            moment.recording.expect(&standby, &format!("operator/{path}?stale"), &expected, &[]);
+        }
+    });
+}
+
+/// The cluster has only the hashes of the administrator's token and of the client agents' join token.
+#[test]
+fn a_cluster_that_release_0_8_0_has_founded_takes_its_unused_secrets() {
+    with_moment(RELEASE_0_8_0, "founded", |moment| {
+        let [_server, client] = ["s1", "c4"].map(|name| moment.recording.start(name));
+        let token = json!({"Policies": [{"Name": "global-management"}]});
+        moment.recording.expect(&client, "acl/token/self", &token, &[]);
     });
 }
 
