@@ -287,6 +287,7 @@ impl Cluster {
                 heartbeat_interval: HEARTBEAT,
                 election_timeout_min: ELECTION_MIN,
                 election_timeout_max: ELECTION_MAX,
+                lease_max: self.has_fast_failover.then_some(FAST_FAILOVER.lease),
                 fast_failover: self.has_fast_failover.then_some(FAST_FAILOVER),
                 ..consensus::Config::default()
             }
@@ -368,11 +369,15 @@ impl Cluster {
     /// Starts the server in a slot once.
     pub(crate) async fn try_start(&mut self, slot: usize) -> Result<(), StartError> {
         self.slots[slot].storage.set_bandwidth(self.disk_bandwidth);
-        let log = self.log_config(slot);
+        let mut log = self.log_config(slot);
         let mut process = self.network.start_process(slot);
         // A cluster that only the newest release has founded would refuse the previous one.
         if self.slots[slot].incarnation == 0 {
             process.level = self.network.oldest_level();
+        }
+        // Release 0.7.0 doesn't vote for its whole election timeout after a start, even if its leases are shorter.
+        if process.level < FeatureLevel::Nine {
+            log.lease_max = None;
         }
         let mut config = self.server_config(slot, process.level);
         let gossip = match self.start_gossip(slot).await {

@@ -8,8 +8,9 @@ use rand::RngExt;
 use rpc::WriteOptions;
 use tokio::time::{Instant, sleep, timeout};
 
+use crate::check::Violation;
 use crate::clients::kv;
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, ELECTION_MAX};
 
 /// A kind of fault. The variant names are part of the trace hash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -63,9 +64,12 @@ pub(crate) enum Fault {
     QuorumOverlapCrash,
     /// Several servers crash in the middle of the same write: see [`Nemesis::tear_write`].
     TornWrite,
+    /// The leader is cut off, and its followers restart within its lease: see [`Nemesis::restart_followers`].
+    FollowersRestart,
 }
 
-/// The kinds that a run draws from. [`Fault::TornWrite`] comes with [`Fault::PowerLossInside`].
+/// The kinds that a run draws from. [`Fault::TornWrite`] comes with [`Fault::PowerLossInside`], and in the key/value scenario
+/// [`Fault::FollowersRestart`] with [`Fault::Isolation`].
 pub(crate) const FAULTS: &[Fault] = &[
     Fault::PowerLoss,
     Fault::Kill,
@@ -314,7 +318,13 @@ impl Nemesis {
                 self.crash_quorum_overlap(cluster).await;
             }
             Fault::TornWrite if is_up => self.tear_write(cluster, slot).await,
+            Fault::FollowersRestart
+                if servers > 1 && cluster.is_complete() && self.pending.is_empty() =>
+            {
+                self.restart_followers(cluster).await;
+            }
             Fault::QuorumOverlapCrash
+            | Fault::FollowersRestart
             | Fault::TornWrite
             | Fault::PowerLoss
             | Fault::Kill
@@ -355,6 +365,31 @@ impl Nemesis {
             cluster.crash(slot, is_killed).await;
             self.schedule(cluster, 20, 3_000, Undo::Start(slot));
         }
+    }
+
+    /// Cuts the leader off and restarts all others, which forget the lease that they have granted.
+    ///
+    /// A leader with a lease answers reads by itself. So they stay linearizable only if no successor is ready before it ends.
+    async fn restart_followers(&mut self, cluster: &mut Cluster) {
+        let Some(leader) = cluster.world.leader() else { return };
+        let followers =
+            Vec::from_iter((0..cluster.slots.len()).filter(|slot| *slot != leader.slot));
+        cluster.counts.cuts += 1;
+        partition(cluster, |slot| slot == leader.slot);
+        for follower in &followers {
+            cluster.crash(*follower, true).await;
+            cluster.start(*follower).await;
+        }
+        let end = Instant::now() + ELECTION_MAX;
+        while leader.server.consensus().has_lease() && Instant::now() < end {
+            let mut running = followers.iter().filter_map(|slot| cluster.world.handle(*slot));
+            if running.any(|follower| follower.server.consensus().has_lease()) {
+                let violation = Violation::new("one leader has a lease", cluster.describe());
+                cluster.world.report_violation(violation);
+            }
+            sleep(Duration::from_millis(2)).await;
+        }
+        self.schedule(cluster, 500, 4_000, Undo::Heal);
     }
 
     /// Tests quorum intersection by crashing the one server that two majorities share.

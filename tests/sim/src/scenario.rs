@@ -205,7 +205,8 @@ impl Simulation {
 async fn run_scenario(mut sim: Simulation) -> Result<Report, Violation> {
     sim.may_mix_levels();
     sim.cluster.bootstrap().await;
-    let kinds = sim.draw_faults(0.4);
+    let mut kinds = sim.draw_faults(0.4);
+    kinds.extend(kinds.contains(&Fault::Isolation).then_some(Fault::FollowersRestart));
     let restores = sim.rng.random_bool(0.7);
     let servers = sim.cluster.slots.len();
     sim.world.record("plan", || format!("{servers} servers, restores: {restores}, {kinds:?}"));
