@@ -257,6 +257,7 @@ impl Applier<'_> {
     pub(crate) fn rollback_to(&mut self, (changed, effects): (usize, usize)) {
         self.changed.truncate_entries(changed);
         self.effects.truncate(effects);
+        self.recorder.rolled_back();
     }
 }
 

@@ -22,8 +22,10 @@ const LISTED_ROWS_MAX: usize = 1024;
 /// The rows that an entry has touched, each with its version before that write.
 #[derive(Debug, Default)]
 pub(crate) struct Recorder {
-    /// The keys, without their new versions yet.
+    /// The writes of keys, in their order.
     keys: Vec<RowChange>,
+    /// Whether a transaction has taken writes back, so that the state may lack the new versions in `keys`.
+    has_rolled_back: bool,
     /// The recorded keys as they were before the entry. It replaces `keys` once those are too many.
     old_keys: Option<Box<Kv>>,
     touched: Vec<(RowKey, Option<Image>)>,
@@ -37,11 +39,17 @@ pub(crate) struct Recorder {
 }
 
 impl Recorder {
-    /// Notes the version of a key that a write has just replaced, unless the key is not recorded.
-    pub(crate) fn replaced_key(&mut self, state: &State, key: &[u8], before: Option<KvEntry>) {
+    /// Notes the versions of a key that has just been written or deleted, unless the key is not recorded.
+    pub(crate) fn replaced_key(
+        &mut self,
+        state: &State,
+        key: &[u8],
+        before: Option<KvEntry>,
+        after: Option<&KvEntry>,
+    ) {
         let Some(history) = &state.history else { return };
         if self.old_keys.is_none() && !history.timeline.excludes(key) {
-            self.list_key(key, before);
+            self.list_key(key, before, after.cloned());
             if self.keys.len() > LISTED_KEYS_MAX {
                 self.keep_old_keys(&state.kv);
             }
@@ -58,13 +66,19 @@ impl Recorder {
             if position.max(self.keys.len()) >= LISTED_KEYS_MAX {
                 self.keep_old_keys(&state.kv);
             } else if !history.timeline.excludes(entry.key()) {
-                self.list_key(entry.key(), Some(entry.clone()));
+                self.list_key(entry.key(), Some(entry.clone()), None);
             }
         }
     }
 
-    fn list_key(&mut self, key: &[u8], before: Option<KvEntry>) {
-        let (before, after) = (before.map(Image::Kv).into(), Slot::Absent);
+    /// Notes that a transaction has failed, and that the state is as it was before.
+    pub(crate) fn rolled_back(&mut self) {
+        self.has_rolled_back = true;
+    }
+
+    fn list_key(&mut self, key: &[u8], before: Option<KvEntry>, after: Option<KvEntry>) {
+        let before = Slot::from(before.map(Image::Kv));
+        let after = Slot::from(after.map(Image::Kv));
         self.keys.push(RowChange { kind: Kind::Kv, name: key.into(), before, after });
     }
 
@@ -134,7 +148,13 @@ impl Recorder {
         // The sort is stable, so the first version of each row stays.
         self.touched.sort_by(|(one, _), (other, _)| one.cmp(other));
         self.touched.dedup_by(|(later, _), (first, _)| later == first);
-        let mut changes = complete_keys(self.keys, state);
+        if self.has_rolled_back {
+            for change in &mut self.keys {
+                change.after = present_version(state, &change.name);
+            }
+        }
+        let mut changes = net_changes(self.keys);
+        debug_assert!(changes.iter().all(|key| key.after == present_version(state, &key.name)));
         let key_count = changes.len();
         changes.reserve_exact(self.touched.len());
         let rows = self.touched.into_iter().map(|(key, before)| {
@@ -193,19 +213,26 @@ impl Recorder {
     }
 }
 
-/// Returns the keys that differ from their first noted version, sorted, each with its present version.
-fn complete_keys(mut keys: Vec<RowChange>, state: &State) -> Vec<RowChange> {
+fn present_version(state: &State, key: &[u8]) -> Slot {
+    Slot::from(state.kv.get(key).cloned().map(Image::Kv))
+}
+
+/// Returns one change for each key, from its first version to its last, if the two differ. They are sorted by key.
+fn net_changes(mut keys: Vec<RowChange>) -> Vec<RowChange> {
     // A stable sort allocates even for a sorted list.
     if !keys.is_sorted_by(|one, other| one.name < other.name) {
         keys.sort_by(|one, other| one.name.cmp(&other.name));
-        keys.dedup_by(|later, first| later.name == first.name);
+        keys.dedup_by(|later, first| {
+            let is_same_key = later.name == first.name;
+            if is_same_key {
+                std::mem::swap(&mut first.after, &mut later.after);
+            }
+            is_same_key
+        });
     }
-    keys.retain_mut(|RowChange { name, before, after, .. }| {
-        *after = state.kv.get(name).cloned().map(Image::Kv).into();
-        match (before.image(), after.image()) {
-            (Some(before), Some(after)) => !before.is_same_version(after),
-            (before, after) => before.or(after).is_some(),
-        }
+    keys.retain(|RowChange { before, after, .. }| match (before.image(), after.image()) {
+        (Some(before), Some(after)) => !before.is_same_version(after),
+        (before, after) => before.or(after).is_some(),
     });
     keys
 }

@@ -12,7 +12,7 @@ use crate::size::key_size;
 use crate::state::State;
 use crate::tables::Table;
 use crate::tables::op_error::KeyError;
-use crate::tables::rows::{LEAF_MAX, Rows};
+use crate::tables::rows::{LEAF_MAX, Place, Rows};
 
 use reads::read_in_txn;
 pub(crate) use reads::read_only_txn;
@@ -41,11 +41,17 @@ pub(crate) struct Kv {
 impl Kv {
     /// Inserts an entry. Returns the one that it replaces.
     pub(crate) fn insert(&mut self, entry: KvEntry) -> Option<KvEntry> {
+        let (place, _) = self.rows.find(entry.key());
+        self.insert_at(place, entry)
+    }
+
+    /// Like [`Self::insert`], for a key whose place has just been found.
+    fn insert_at(&mut self, place: Place, entry: KvEntry) -> Option<KvEntry> {
         let session = entry.session();
         let locked = session.map(|id| (id, Text::from(entry.key())));
         self.sum.add(hash_entry(&entry));
         self.bytes += key_size(&entry);
-        let old = self.rows.insert(entry);
+        let old = self.rows.insert_at(place, entry);
         self.sum.subtract(old.as_ref().map(hash_entry));
         if let Some(old) = &old {
             self.bytes -= key_size(old);
@@ -170,6 +176,12 @@ impl SortedKeys {
     }
 }
 
+/// What the table has of the key of an operation.
+struct Stored {
+    place: Place,
+    entry: Option<KvEntry>,
+}
+
 /// The outcome of a single operation.
 enum OpOutcome {
     /// The operation was applied, with the resulting entry (`None` after a deletion).
@@ -216,15 +228,16 @@ impl Applier<'_> {
             (kv.clone(), tombstones.clone(), *indexes)
         });
         let mark = self.mark();
+        outcome.results.reserve_exact(ops.len());
         for (op_index, op) in ops.iter().enumerate() {
             let done = if op.verb.is_write() {
-                self.write_in_txn(op)
+                self.write_in_txn(op).map(|result| outcome.results.extend(result))
             } else {
                 read_in_txn(&self.state.kv, op, &self.tree_results)
+                    .map(|results| outcome.results.extend(results))
             };
-            match done {
-                Ok(results) => outcome.results.extend(results),
-                Err(what) => push_error(&mut outcome, op_index, what),
+            if let Err(what) = done {
+                push_error(&mut outcome, op_index, what);
             }
         }
         if !outcome.errors.is_empty() {
@@ -239,10 +252,10 @@ impl Applier<'_> {
         outcome
     }
 
-    fn write_in_txn(&mut self, op: &KvOp) -> Result<Vec<TxnResult>, KeyError> {
+    fn write_in_txn(&mut self, op: &KvOp) -> Result<Option<TxnResult>, KeyError> {
         match self.write_key(op)? {
-            OpOutcome::Applied(None) => Ok(Vec::new()),
-            OpOutcome::Applied(Some(entry)) => Ok(vec![TxnResult { entry, with_value: false }]),
+            OpOutcome::Applied(None) => Ok(None),
+            OpOutcome::Applied(Some(entry)) => Ok(Some(TxnResult { entry, with_value: false })),
             OpOutcome::ConditionFailed => Err(condition_error(op)),
         }
     }
@@ -253,8 +266,9 @@ impl Applier<'_> {
     }
 
     fn write_key(&mut self, op: &KvOp) -> Result<OpOutcome, KeyError> {
-        let stored = self.state.kv.get(&op.key).cloned();
-        let existing = stored.as_ref().map(KvEntry::parts);
+        let (place, entry) = self.state.kv.rows.find(&op.key);
+        let stored = Stored { place, entry: entry.cloned() };
+        let existing = stored.entry.as_ref().map(KvEntry::parts);
         let modified = existing.map_or(0, |entry| entry.modify_index);
         let holder = existing.and_then(|entry| entry.session);
         let lock_index = existing.map_or(0, |entry| entry.lock_index);
@@ -325,22 +339,27 @@ impl Applier<'_> {
     }
 
     /// Writes an entry with the key, value and flags of an operation, and the other fields from `rest`, over `stored`.
-    fn put(&mut self, op: &KvOp, rest: KvParts<'_>, stored: Option<KvEntry>) -> OpOutcome {
+    fn put(&mut self, op: &KvOp, rest: KvParts<'_>, stored: Stored) -> OpOutcome {
         let parts = KvParts { key: &op.key, value: &op.value, flags: op.flags, ..rest };
         if self.keeps_unchanged
-            && let Some(stored) = stored
+            && let Some(stored) = stored.entry
             && stored.parts() == (KvParts { modify_index: stored.modify_index(), ..parts })
         {
             return OpOutcome::Applied(Some(stored));
         }
         let entry = KvEntry::new(&KvParts { modify_index: self.index, ..parts });
-        self.put_entry(entry.clone());
+        self.put_entry_at(stored.place, entry.clone());
         OpOutcome::Applied(Some(entry))
     }
 
     fn put_entry(&mut self, entry: KvEntry) {
-        let before = self.state.kv.insert(entry.clone());
-        self.recorder.replaced_key(self.state, entry.key(), before);
+        let (place, _) = self.state.kv.rows.find(entry.key());
+        self.put_entry_at(place, entry);
+    }
+
+    fn put_entry_at(&mut self, place: Place, entry: KvEntry) {
+        let before = self.state.kv.insert_at(place, entry.clone());
+        self.recorder.replaced_key(self.state, entry.key(), before, Some(&entry));
         self.touch_table(Table::Kvs);
         self.notify_key(entry);
     }
@@ -350,7 +369,7 @@ impl Applier<'_> {
         let Some(entry) = self.state.kv.remove(key) else {
             return;
         };
-        self.recorder.replaced_key(self.state, key, Some(entry.clone()));
+        self.recorder.replaced_key(self.state, key, Some(entry.clone()), None);
         self.state.tombstones.insert(key, self.index);
         self.wrote_deletions();
         self.notify_key(entry);

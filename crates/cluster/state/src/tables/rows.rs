@@ -68,6 +68,12 @@ pub(crate) struct Rows<E> {
     spans: Spans,
 }
 
+/// Where a key is, or where it belongs: the separator of a leaf, and the result of the [`search`] in it.
+///
+/// It is `None` if the key precedes all leaves. It is valid until the next write.
+#[derive(Debug)]
+pub(super) struct Place(Option<(Separator, Result<usize, usize>)>);
+
 impl<E> Default for Rows<E> {
     fn default() -> Self {
         Self { leaves: OrdMap::new(), len: 0, spans: Spans::default() }
@@ -85,19 +91,39 @@ impl<E: Keyed> Rows<E> {
         Some(&leaf[at])
     }
 
-    /// Inserts an entry. Returns the one that it replaces.
-    pub(super) fn insert(&mut self, entry: E) -> Option<E> {
+    /// Like [`Self::get`], for a key that may be written next.
+    pub(super) fn find(&self, key: &[u8]) -> (Place, Option<&E>) {
+        let found = match self.leaves.get_max() {
+            // Keys that are written in order, as by an import, need no search for their leaf.
+            Some((separator, last)) if key >= separator.as_bytes() => Some((separator, last)),
+            Some(_) | None => self.leaves.get_prev(key),
+        };
+        let Some((separator, leaf)) = found else {
+            return (Place(None), None);
+        };
+        let position = search(leaf, key);
+        (Place(Some((separator.clone(), position))), position.ok().map(|at| &leaf[at]))
+    }
+
+    #[cfg(test)]
+    fn insert(&mut self, entry: E) -> Option<E> {
+        let (place, _) = self.find(entry.key());
+        self.insert_at(place, entry)
+    }
+
+    /// Inserts an entry at the place that [`Self::find`] has given for its key. Returns the one that it replaces.
+    pub(super) fn insert_at(&mut self, place: Place, entry: E) -> Option<E> {
         self.spans.note_write(entry.key());
-        let Some((_, leaf)) = self.leaves.get_prev_mut(entry.key()) else {
-            // The map is empty, or the key is less than all separators.
+        let Place(Some((separator, position))) = place else {
             self.leaves.insert(Separator::default(), Arc::new(vec![entry]));
             self.len += 1;
             return None;
         };
-        match search(leaf, entry.key()) {
-            Ok(at) => Some(std::mem::replace(&mut Arc::make_mut(leaf)[at], entry)),
+        let leaf = self.leaves.get_mut(&separator).expect("no write comes between find and insert");
+        let leaf = Arc::make_mut(leaf);
+        match position {
+            Ok(at) => Some(std::mem::replace(&mut leaf[at], entry)),
             Err(at) => {
-                let leaf = Arc::make_mut(leaf);
                 let split = (leaf.len() >= LEAF_MAX).then(|| split_leaf(leaf, at));
                 match split {
                     None => leaf.insert(at, entry),

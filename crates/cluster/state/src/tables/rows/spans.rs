@@ -29,9 +29,12 @@ fn begins_span(key: &[u8]) -> bool {
 
 impl Spans {
     pub(super) fn note_write(&mut self, key: &[u8]) {
-        self.forget(key);
         if begins_span(key) {
+            self.forget(key);
             self.0.insert(Separator::from(key), OnceLock::new());
+        } else if self.0.get_max().is_some_and(|(last, _)| key < last.as_bytes()) {
+            // No read uses the index of the last span, and the key that begins the next span forgets it.
+            self.forget(key);
         }
     }
 
@@ -118,6 +121,26 @@ mod tests {
 
     fn key(number: u16) -> Text {
         format!("{number:04}").into()
+    }
+
+    #[test]
+    fn a_span_that_is_written_while_it_is_the_last_gets_its_own_index_in_each_version() {
+        let all = KeyRange::of_prefix(b"");
+        let mut rows = Rows::default();
+        for number in 0..600 {
+            rows.insert((key(number), 1));
+        }
+        let older = rows.clone();
+        rows.insert((key(599), 3));
+        let mut versions = [(older, 1), (rows, 3)];
+        for (rows, newest) in &mut versions {
+            let spans = rows.spans.0.len();
+            for number in 600..2000 {
+                rows.insert((key(number), 1));
+            }
+            assert!(rows.spans.0.len() > spans);
+            assert_eq!(rows.newest_in(&all, &RowBudget::unlimited()), Some(*newest));
+        }
     }
 
     proptest! {
