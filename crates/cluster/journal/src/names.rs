@@ -43,9 +43,8 @@ pub(crate) enum Fingerprint {
 }
 
 /// What an open segment has of one name.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Entry {
-    number: u32,
     last_block: Option<u32>,
     /// The image that the next change begins with.
     pub(crate) newest_image: Option<(Fingerprint, Extent)>,
@@ -54,8 +53,9 @@ pub(crate) struct Entry {
 /// The names of an open segment that are not written yet.
 #[derive(Debug, Default)]
 pub(crate) struct Table {
-    /// Sorted before they are written, so their order has no effect.
-    entries: HashMap<Text, Entry>,
+    /// The number of each name's entry. The names are sorted before they are written, so their order has no effect.
+    numbers: HashMap<Text, u32>,
+    entries: Vec<Entry>,
     /// The number of an entry, and a block that has its name.
     uses: Vec<(u32, u32)>,
     bytes: usize,
@@ -64,20 +64,21 @@ pub(crate) struct Table {
 impl Table {
     /// Notes that a block has this name, and returns its entry.
     pub(crate) fn add(&mut self, name: &Text, block: u32) -> &mut Entry {
-        let number = u32::try_from(self.entries.len()).unwrap_or(u32::MAX);
-        let entry = self.entries.entry(name.clone()).or_insert_with(|| {
+        let number = *self.numbers.entry(name.clone()).or_insert_with(|| {
             self.bytes += name.len() + ENTRY_BYTES;
-            Entry { number, last_block: None, newest_image: None }
+            self.entries.push(Entry::default());
+            u32::try_from(self.entries.len() - 1).expect("a full table is written")
         });
+        let entry = &mut self.entries[number as usize];
         if entry.last_block.replace(block) != Some(block) {
-            self.uses.push((entry.number, block));
+            self.uses.push((number, block));
         }
         entry
     }
 
     /// Forgets the newest images, because rows may have changed without a record.
     pub(crate) fn forget_images(&mut self) {
-        self.entries.values_mut().for_each(|entry| entry.newest_image = None);
+        self.entries.iter_mut().for_each(|entry| entry.newest_image = None);
     }
 
     pub(crate) fn is_full(&self) -> bool {
@@ -86,15 +87,16 @@ impl Table {
 
     /// Appends its names to a segment, and returns their pages. It is empty afterwards.
     pub(crate) fn write(&mut self, output: &mut Output) -> io::Result<Vec<Extent>> {
-        let Self { entries, uses, .. } = std::mem::take(self);
-        let mut blocks = vec![Vec::new(); entries.len()];
-        for (number, block) in uses {
+        let mut blocks: Vec<Vec<u8>> = vec![Vec::new(); self.entries.len()];
+        for (number, block) in std::mem::take(&mut self.uses) {
             blocks[number as usize].extend(block.to_le_bytes());
         }
-        let mut all: Page<'_> = (entries.iter())
-            .map(|(name, entry)| (Bytes::new(name), Bytes::new(&blocks[entry.number as usize])))
-            .collect();
-        all.sort_unstable();
+        // Each record brings its names in order, and the stable sort merges such runs.
+        let mut all: Page<'_> = vec![(Bytes::new(&[]), Bytes::new(&[])); blocks.len()];
+        for (name, &number) in &self.numbers {
+            all[number as usize] = (Bytes::new(name), Bytes::new(&blocks[number as usize]));
+        }
+        all.sort();
         let (mut pages, mut start, mut bytes) = (Vec::new(), 0, 0);
         for (position, (name, blocks)) in all.iter().enumerate() {
             bytes += name.len() + blocks.len();
@@ -103,6 +105,10 @@ impl Table {
                 (start, bytes) = (position + 1, 0);
             }
         }
+        // The memory stays for the next list, since a map that grows hashes all its names again.
+        self.numbers.clear();
+        self.entries.clear();
+        self.bytes = 0;
         Ok(pages)
     }
 }
