@@ -95,7 +95,7 @@ pub(crate) fn decode<'a, T>(
         return Err(DecodeError::Value(error.to_owned()));
     }
     let input = body.strip_prefix(b"\xef\xbb\xbf").unwrap_or(body);
-    let mut reader = Reader { input, at: 0 };
+    let mut reader = Reader { input, utf8: std::str::from_utf8(input).ok(), at: 0 };
     if reader.peek().is_err() {
         return Err(DecodeError::Empty);
     }
@@ -105,6 +105,8 @@ pub(crate) fn decode<'a, T>(
 /// The state of the decoder: a body and a position in it.
 pub(crate) struct Reader<'a> {
     input: &'a [u8],
+    /// The same bytes if they are valid UTF-8. One check of the body is quicker than one for each of its strings.
+    utf8: Option<&'a str>,
     at: usize,
 }
 
@@ -539,7 +541,14 @@ impl<'a> Reader<'a> {
             }
         }
         let raw = &self.input[start..end];
-        let text = if is_plain { lossy(raw) } else { Cow::Owned(unescape(raw, start)?) };
+        let text = if !is_plain {
+            Cow::Owned(unescape(raw, start)?)
+        } else if let Some(utf8) = self.utf8 {
+            // Quotes are ASCII, so both ends are between characters.
+            Cow::Borrowed(&utf8[start..end])
+        } else {
+            lossy(raw)
+        };
         self.at = end + 1;
         Ok(text)
     }
