@@ -3,7 +3,7 @@
 use anyhow::{Context as _, Result, bail};
 use client::{Client, KvPair};
 
-use super::json_array;
+use super::json_array::{self, Element};
 use super::spool::{self, Spool};
 use crate::flags::{Parsed, flags};
 use crate::http;
@@ -25,11 +25,19 @@ pub(super) struct Listing {
 
 impl Listing {
     /// Calls `each` with the keys in their order, until it fails.
-    pub(super) fn for_each(&self, each: impl FnMut(KvPair) -> Result<()>) -> Result<()> {
-        match json_array::for_each(self.json.read_from(0), "a list of keys", each) {
+    pub(super) fn for_each(&self, mut each: impl FnMut(KvPair) -> Result<()>) -> Result<()> {
+        let each_element = |element: Element<KvPair, KvPair>| {
+            let (Element::Usual(pair) | Element::Any(pair)) = element;
+            each(pair)
+        };
+        match json_array::for_each(self.json.read_from(0), "a list of keys", each_element) {
             Ok(outcome) => outcome,
-            Err(error) if error.is_io() => Err(spool::unreadable(&error.into())),
-            Err(error) => Err(client::Error::Decode(error.to_string())).context(http::QUERY_ERROR),
+            Err(error) => match error.downcast::<serde_json::Error>() {
+                Ok(error) => {
+                    Err(client::Error::Decode(error.to_string())).context(http::QUERY_ERROR)
+                }
+                Err(error) => Err(spool::unreadable(&error)),
+            },
         }
     }
 }

@@ -6,10 +6,11 @@ use std::io::{self, Read};
 
 use anyhow::{Context as _, Result, anyhow, bail};
 use model::VALUE_MAX;
+use serde::Deserialize;
 use serde_json::{Map, Value};
 use wire::text::TextError;
 
-use crate::command::kv::json_array;
+use crate::command::kv::json_array::{self, Element};
 use crate::command::kv::spool::Entry;
 
 /// Start of Consul 0.7.1's error messages.
@@ -22,28 +23,40 @@ const KEY_MAX: usize = 60 << 10;
 const EXPECTED: &str =
     r#"an array in the format of kv export: [{"key": "a", "flags": 0, "value": "base64"}]"#;
 
+/// An entry with exactly the fields that `kv export` prints.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Exported {
+    key: String,
+    flags: u64,
+    value: String,
+}
+
 /// Decodes the JSON array, and calls `each` with its entries. The input is valid only if this succeeds.
 ///
 /// # Errors
 /// The first invalid entry, with its number.
 pub(super) fn decode(input: impl Read, mut each: impl FnMut(Entry)) -> Result<()> {
     let (mut text, mut number) = (wire::text::Reader::new(input), 0);
-    let decoded = json_array::for_each(&mut text, EXPECTED, |json: Value| {
+    let decoded = json_array::for_each(&mut text, EXPECTED, |element: Element<Exported, Value>| {
         number += 1;
-        each(entry(json, number)?);
+        each(entry(element, number)?);
         Ok(())
     });
     decoded.map_err(|error| describe(error, text.beginning()))?
 }
 
 /// Returns the error for input that can't be read, or is no JSON array.
-fn describe(error: serde_json::Error, beginning: &str) -> anyhow::Error {
-    if error.is_io() {
-        return match io::Error::from(error).downcast::<TextError>() {
-            Ok(error) => anyhow!("{DECODE_ERROR}: {error}"),
-            Err(error) => anyhow!("Error! {error}"),
-        };
-    }
+fn describe(error: io::Error, beginning: &str) -> anyhow::Error {
+    let error = match error.downcast::<serde_json::Error>() {
+        Ok(error) => error,
+        Err(unreadable) => {
+            return match unreadable.downcast::<TextError>() {
+                Ok(error) => anyhow!("{DECODE_ERROR}: {error}"),
+                Err(error) => anyhow!("Error! {error}"),
+            };
+        }
+    };
     if error.is_eof() && beginning.trim().is_empty() {
         return anyhow!("Error! Empty DATA argument");
     }
@@ -52,19 +65,25 @@ fn describe(error: serde_json::Error, beginning: &str) -> anyhow::Error {
 }
 
 /// Decodes entry `number`, counted from 1.
-fn entry(json: Value, number: usize) -> Result<Entry> {
+fn entry(element: Element<Exported, Value>, number: usize) -> Result<Entry> {
     let wrong = |reason: anyhow::Error| anyhow!("{DECODE_ERROR}: entry {number}: {reason}");
-    let Value::Object(mut fields) = json else {
-        return Err(wrong(anyhow!(
-            r#"expected an object with "key", "flags" and "value", found {}; the data may be from another tool"#,
-            json_type(&json)
-        )));
+    let (key, content) = match element {
+        Element::Usual(Exported { key, flags, value }) => (key, Ok((flags, value))),
+        Element::Any(Value::Object(mut fields)) => {
+            (take_key(&mut fields).map_err(wrong)?, take_content(&mut fields))
+        }
+        Element::Any(other) => {
+            return Err(wrong(anyhow!(
+                r#"expected an object with "key", "flags" and "value", found {}; the data may be from another tool"#,
+                json_type(&other)
+            )));
+        }
     };
-    let key = key(&mut fields).map_err(wrong)?;
+    check_key(&key).map_err(wrong)?;
     let wrong =
         |reason: anyhow::Error| anyhow!("{DECODE_ERROR}: entry {number} (key {key:?}): {reason}");
-    let (flags, text) = content(&mut fields).map_err(wrong)?;
-    let value = base64_simd::STANDARD.decode_to_vec(text).map_err(|_| {
+    let (flags, text) = content.map_err(wrong)?;
+    let value = decode_base64(&text).ok_or_else(|| {
         anyhow!(
             "Error base 64 decoding value for key {key}: illegal base64 data in entry {number}; values must be \
              base64-encoded, as in the output of kv export"
@@ -77,27 +96,38 @@ fn entry(json: Value, number: usize) -> Result<Entry> {
     Ok(Entry { key, value: value.into(), flags, index: 0 })
 }
 
-fn key(fields: &mut Map<String, Value>) -> Result<String> {
-    let key = match take_field(fields, "key")? {
-        Some(Value::String(key)) => key,
-        Some(other) => bail!(r#""key" must be a string, not {}"#, json_type(&other)),
-        None => {
-            let names: Vec<&str> = fields.keys().take(5).map(String::as_str).collect();
-            bail!(r#"missing "key", found only {names:?}"#);
-        }
-    };
+fn check_key(key: &str) -> Result<()> {
     if key.is_empty() {
         bail!(r#""key" is empty"#);
     }
     let lengths = key.bytes().map(|byte| if is_unreserved(byte) { 1 } else { 3 });
-    if lengths.sum::<usize>() > KEY_MAX {
+    if 3 * key.len() > KEY_MAX && lengths.sum::<usize>() > KEY_MAX {
         bail!("key of {} bytes is too long", key.len());
     }
-    Ok(key)
+    Ok(())
+}
+
+/// Decodes base64 text, which many programs wrap into lines.
+fn decode_base64(text: &str) -> Option<Vec<u8>> {
+    if let Ok(value) = base64_simd::STANDARD.decode_to_vec(text) {
+        return Some(value);
+    }
+    base64_simd::STANDARD.decode_to_vec(text.replace(['\n', '\r'], "")).ok()
+}
+
+fn take_key(fields: &mut Map<String, Value>) -> Result<String> {
+    match take_field(fields, "key")? {
+        Some(Value::String(key)) => Ok(key),
+        Some(other) => Err(anyhow!(r#""key" must be a string, not {}"#, json_type(&other))),
+        None => {
+            let names: Vec<&str> = fields.keys().take(5).map(String::as_str).collect();
+            Err(anyhow!(r#"missing "key", found only {names:?}"#))
+        }
+    }
 }
 
 /// Returns the flags of an entry and its base64-encoded value.
-fn content(fields: &mut Map<String, Value>) -> Result<(u64, String)> {
+fn take_content(fields: &mut Map<String, Value>) -> Result<(u64, String)> {
     for name in ["namespace", "partition"] {
         match take_field(fields, name)? {
             None | Some(Value::Null) => {}
@@ -116,13 +146,7 @@ fn content(fields: &mut Map<String, Value>) -> Result<(u64, String)> {
     match take_field(fields, "value")? {
         // The HTTP API returns null for an empty value.
         Some(Value::Null) => Ok((flags, String::new())),
-        Some(Value::String(mut text)) => {
-            // Many programs wrap base64 text. A search is much quicker than a removal that finds nothing.
-            if text.contains('\n') || text.contains('\r') {
-                text.retain(|c| !matches!(c, '\n' | '\r'));
-            }
-            Ok((flags, text))
-        }
+        Some(Value::String(text)) => Ok((flags, text)),
         Some(other) => {
             Err(anyhow!(r#""value" must be a base64 string, not {}"#, json_type(&other)))
         }
@@ -217,6 +241,7 @@ mod tests {
                 r#"entry 2 (key "b"): missing "value"; use "" for an empty one"#,
             ),
             (r#"[{"key":"","value":""}]"#, r#"entry 1: "key" is empty"#),
+            (r#"[{"key":"","flags":0,"value":""}]"#, r#"entry 1: "key" is empty"#),
             (r#"[{"key":1,"value":""}]"#, r#"entry 1: "key" must be a string, not a number"#),
             (
                 r#"[{"key":"a","value":"hunter2!"}]"#,
@@ -238,7 +263,7 @@ mod tests {
                 r#"entry 1: duplicate field "key": ["Key", "key"]"#,
             ),
             (
-                r#"[{"key":"a","value":"","namespace":"team-a"}]"#,
+                r#"[{"key":"a","flags":0,"value":"","namespace":"team-a"}]"#,
                 r#"namespace "team-a" is not supported"#,
             ),
             (&long_key, "entry 1: key of 62464 bytes is too long"),
@@ -247,6 +272,10 @@ mod tests {
             (r#"[{"key":"a","value":""}"#, "the data is truncated"),
             (r#"[{"key":"a","value":""}] x"#, "trailing characters"),
             ("[\n  // none\n]", "at line 2 column 3: JSON has no comments"),
+            (
+                "[\n{\"key\":\"a\",\"flags\":0,\"value\":\"\"},\n  // none\n]",
+                "at line 3 column 3: JSON has no comments",
+            ),
             (" \n", "Error! Empty DATA argument"),
             ("\u{feff}", "Error! Empty DATA argument"),
         ];
