@@ -3,7 +3,6 @@
 use std::io::{BufWriter, Write as _};
 
 use anyhow::Result;
-use serde::Serialize;
 
 use super::listing::{PartialFlag, list_whole};
 use crate::console::Console;
@@ -11,7 +10,7 @@ use crate::flags::{Argument, Parsed, Syntax};
 use crate::http::{self, with_client};
 use crate::keys::{resolve_key, too_many};
 use crate::outcome::{Failure, Status};
-use crate::output::{self, output_error, pretty_json};
+use crate::output::{self, output_error};
 
 pub(crate) const EXPORT: Syntax = Syntax {
     name: "kv export",
@@ -26,14 +25,6 @@ pub(crate) const EXPORT: Syntax = Syntax {
 /// The size of the buffer of the output.
 const WRITE_BYTES: usize = 64 << 10;
 
-/// An entry of `kv export`.
-#[derive(Debug, Serialize)]
-struct ExportedPair {
-    key: String,
-    flags: u64,
-    value: String,
-}
-
 pub(crate) fn export(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, Failure> {
     if let more @ [_, _, ..] = &parsed.arguments[..] {
         return Err(Failure::usage(too_many("1", more.len())));
@@ -45,12 +36,14 @@ pub(crate) fn export(parsed: &Parsed, console: &mut Console<'_>) -> Result<Statu
         let mut is_first = true;
         listing.for_each(|pair| {
             let lead = if std::mem::take(&mut is_first) { "[" } else { "," };
+            let (key, flags) = (serde_json::to_string(&pair.key)?, pair.flags);
+            // Base64 needs no escapes, and a search for them would take longer than the encoding.
             let value = base64_simd::STANDARD.encode_to_string(&pair.value);
-            let json =
-                pretty_json(&ExportedPair { key: pair.key, flags: pair.flags, value }, b"\t");
-            // Indented by one level, as an element of the array.
-            let element = json.replace('\n', "\n\t");
-            write!(output, "{lead}\n\t{element}").map_err(|error| output_error(&error))
+            let written = write!(
+                output,
+                "{lead}\n\t{{\n\t\t\"key\": {key},\n\t\t\"flags\": {flags},\n\t\t\"value\": \"{value}\"\n\t}}"
+            );
+            written.map_err(|error| output_error(&error))
         })?;
         let end = if is_first { "[]\n" } else { "\n]\n" };
         let written = output.write_all(end.as_bytes()).and_then(|()| output.flush());

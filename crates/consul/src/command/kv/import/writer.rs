@@ -113,8 +113,11 @@ impl Writer {
     fn note_written(&mut self, puts: &[KvPut], console: &mut Console<'_>) {
         self.written += puts.len();
         if self.prints_keys {
-            let lines = puts.iter().map(|put| format!("Imported: {}", console.escape(&put.key)));
-            let lines = Vec::from_iter(lines).join("\n");
+            let mut lines = String::new();
+            for put in puts {
+                lines.push_str(if lines.is_empty() { "Imported: " } else { "\nImported: " });
+                lines.push_str(&console.escape(&put.key));
+            }
             self.progress.println(console, &lines);
         }
         self.progress.advance(puts.len());

@@ -27,6 +27,9 @@ impl Excluded {
 
     /// Returns whether a pattern matches the key, or a folder above it.
     pub(super) fn has(&self, key: &str) -> bool {
+        if self.patterns.is_empty() {
+            return false;
+        }
         let matches = self.patterns.matches(key);
         for position in &matches {
             self.used[position].set(true);
