@@ -1,10 +1,13 @@
 # shellcheck shell=bash
 # The disasters of "Recover from a disaster".
 
-# Replaces the page's age by a point of this run, and answers the question that a terminal would get.
+# Replaces the page's age by a point of this run.
+sudo() { command sudo "${@/%=-2h/=${POINT-}}"; }
+
+# Answers the question that a terminal would get.
 consul() {
   [ "${*:1:2}" != 'operator recover' ] || set -- "$@" -yes
-  command consul "${@/%=-2h/=${POINT-}}"
+  command consul "$@"
 }
 
 delete_by_mistake() {
