@@ -26,11 +26,13 @@ pub(crate) enum Stores {
 }
 
 impl Step {
-    const NAMES: [(Self, &str); 10] = [
+    const NAMES: [(Self, &str); 12] = [
         (Self::Check(StoreUse::Found), "check-new"),
         (Self::Check(StoreUse::Write), "check-writes"),
         (Self::Check(StoreUse::Continue), "check-used"),
         (Self::Check(StoreUse::Inherit), "check-inherited"),
+        (Self::Check(StoreUse::Read), "check-reads"),
+        (Self::Check(StoreUse::Join), "check-join"),
         (Self::DryRun(Stores::Usual), "dry-run"),
         (Self::DryRun(Stores::Named), "dry-run-with-stores"),
         (Self::DryRun(Stores::Declined), "dry-run-without-backup"),
@@ -45,7 +47,8 @@ impl Step {
 
     /// Returns whether `setup` quotes the child's error in a message of its own, so that it needs no label.
     pub(crate) fn is_quoted(self) -> bool {
-        matches!(self, Self::Check(StoreUse::Continue | StoreUse::Inherit))
+        let Self::Check(wanted) = self else { return false };
+        !matches!(wanted, StoreUse::Found | StoreUse::Write)
     }
 
     /// Parses the value of `-setup-step`; an empty one is no step.

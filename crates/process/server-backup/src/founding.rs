@@ -167,6 +167,10 @@ pub enum StoreUse {
     Continue,
     /// Continue the backup that a rebuild has read, which no test may change.
     Inherit,
+    /// Read the buckets among them, in a dry run. The real run may still have to make a directory.
+    Read,
+    /// Look for a backup in them, and begin or continue it.
+    Join,
 }
 
 /// Checks the stores of `backup.stores`.
@@ -207,6 +211,18 @@ async fn check_store(store: &Store, name: &str, wanted: StoreUse) -> Result<()> 
             if store.directory().is_some() {
                 let access = rustix::fs::access(name, rustix::fs::Access::WRITE_OK);
                 access.map_err(io::Error::from).with_context(unwritable)?;
+            }
+        }
+        StoreUse::Read => {
+            if store.directory().is_none() {
+                is_empty().await?;
+            }
+        }
+        StoreUse::Join => {
+            // A write would create a missing directory, and so hide a lost mount.
+            if store.directory().is_none() || Path::new(name).is_dir() {
+                is_empty().await?;
+                store.test_write().await.with_context(unwritable)?;
             }
         }
     }

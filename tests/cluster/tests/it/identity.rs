@@ -6,6 +6,7 @@ use std::net::{Shutdown, TcpListener, TcpStream};
 use std::path::Path;
 
 use cluster::{in_namespaces, program, tool};
+use fakes::http::{MockServer, Response};
 
 fn read(path: &str) -> String {
     std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join(path)).unwrap()
@@ -82,4 +83,26 @@ fn relay_like_hashicorp() -> String {
 #[test]
 fn auto_encrypt() {
     run_after(relay_like_hashicorp, &read("tests/it/identity/auto_encrypt.sh"));
+}
+
+/// Serves S3 at `ENDPOINT`. The bucket `denied` rejects the key, and any other lists nothing and takes every write.
+fn serve_buckets() -> String {
+    let server = MockServer::start(|request| {
+        if request.target.starts_with("/denied") {
+            Response::status(403, "<Error><Code>SignatureDoesNotMatch</Code></Error>")
+        } else if request.method == "GET" {
+            Response::status(200, "<ListBucketResult></ListBucketResult>")
+        } else {
+            Response::with_headers(200, &[("ETag", "\"1\"")], b"")
+        }
+    });
+    let line = format!("ENDPOINT={}\n", server.url());
+    // It serves until the process ends.
+    std::mem::forget(server);
+    line
+}
+
+#[test]
+fn setup_bucket() {
+    run_after(serve_buckets, &read("tests/it/identity/setup_bucket.sh"));
 }

@@ -1,6 +1,7 @@
 //! Sets a machine up with a lasting token: it writes the agent's files, and leaves all else to the service.
 //!
 //! No server and no store has to answer here. The agent waits for them, and says why.
+//! So a store that fails its test is only a warning: the bucket or the machine's role may be made at the same time.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt as _;
@@ -13,6 +14,7 @@ use backup::location::parse_store;
 use config::Settings;
 use model::trust::JoinRole;
 use platform::file::{Existing, rename};
+use server_backup::StoreUse;
 use snapshots::seal::Identities;
 use wire::secrets::shown_path;
 use wire::shell::quote;
@@ -28,6 +30,7 @@ use crate::command::setup::{handover, readiness, texts};
 use crate::console::Console;
 use crate::flags::Parsed;
 use crate::outcome::Failure;
+use crate::startup::step::Step;
 
 /// A copy of a secret in the configuration directory.
 struct SecretCopy {
@@ -78,7 +81,16 @@ pub(super) fn join(
     if is_founding {
         stores::check_places(machine, &named)?;
     }
+    let has_stores = role.is_server && !settings.backup.stores.is_empty();
     if machine.is_dry_run {
+        if has_stores && let Some(why) = test_stores(machine, &role, StoreUse::Read) {
+            let problem = unusable_store(machine, &why);
+            // A member runs without its stores.
+            if !has_joined {
+                return Err(labeled!("{problem}").into());
+            }
+            console.eprintln(format_args!("Warning: {problem}"));
+        }
         machine.show(&role, console);
         return Ok(());
     }
@@ -93,6 +105,12 @@ pub(super) fn join(
 
     if machine.has_service {
         service::queue_start(machine, changes)?;
+    }
+    // The service has been started, so a store that is silent doesn't delay it.
+    if has_stores && let Some(why) = test_stores(machine, &role, StoreUse::Join) {
+        console.eprintln(format_args!("Warning: {}", unusable_store(machine, &why)));
+    }
+    if machine.has_service {
         wait_for_cluster(&settings, limit, console)?;
     } else if !machine.is_running() {
         machine.print_command_line(console);
@@ -124,6 +142,21 @@ fn choose_role(
         role.stores.clone_from(&earlier.stores);
     }
     Ok(role)
+}
+
+/// Tests the stores as the service would use them, and returns why that has failed.
+fn test_stores(machine: &Machine, role: &Role, wanted: StoreUse) -> Option<String> {
+    match machine.agent(role, Step::Check(wanted), &[]).failure() {
+        Ok(failure) => failure,
+        Err(error) => Some(format!("the test has not run: {error:#}")),
+    }
+}
+
+fn unusable_store(machine: &Machine, why: &str) -> String {
+    format!(
+        "the service can't use a store: {why}\n{}. It reads that file only at its start. A new server waits until it can read its stores",
+        machine.about_stores()
+    )
 }
 
 /// Returns whether the token may found a cluster now.
