@@ -26,13 +26,14 @@ pub(crate) enum Stores {
 }
 
 impl Step {
-    const NAMES: [(Self, &str); 12] = [
+    const NAMES: [(Self, &str); 13] = [
         (Self::Check(StoreUse::Found), "check-new"),
         (Self::Check(StoreUse::Write), "check-writes"),
         (Self::Check(StoreUse::Continue), "check-used"),
         (Self::Check(StoreUse::Inherit), "check-inherited"),
         (Self::Check(StoreUse::Read), "check-reads"),
         (Self::Check(StoreUse::Join), "check-join"),
+        (Self::Check(StoreUse::Claim), "check-claim"),
         (Self::DryRun(Stores::Usual), "dry-run"),
         (Self::DryRun(Stores::Named), "dry-run-with-stores"),
         (Self::DryRun(Stores::Declined), "dry-run-without-backup"),

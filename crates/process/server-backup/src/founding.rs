@@ -171,6 +171,8 @@ pub enum StoreUse {
     Read,
     /// Look for a backup in them, and begin or continue it.
     Join,
+    /// Claim the first of them for a recovery without a person.
+    Claim,
 }
 
 /// Checks the stores of `backup.stores`.
@@ -184,7 +186,9 @@ pub async fn check_stores(settings: &Settings, wanted: StoreUse) -> Result<()> {
         let checked = tokio::time::timeout(STORE_TIMEOUT, check_store(&opened, &store, wanted));
         checked.await.map_err(|_| anyhow!("{store} doesn't respond within {STORE_TIMEOUT:?}"))?
     };
-    let checks = settings.backup.stores.iter().map(|store| check(normalize_store(store)));
+    let count = if wanted == StoreUse::Claim { 1 } else { usize::MAX };
+    let checks =
+        settings.backup.stores.iter().take(count).map(|store| check(normalize_store(store)));
     let failures = futures::future::join_all(checks).await.into_iter().filter_map(Result::err);
     let failures = Vec::from_iter(failures.map(|failure| format!("{failure:#}")));
     ensure!(failures.is_empty(), "{}", failures.join("; "));
@@ -223,6 +227,16 @@ async fn check_store(store: &Store, name: &str, wanted: StoreUse) -> Result<()> 
             if store.directory().is_none() || Path::new(name).is_dir() {
                 is_empty().await?;
                 store.test_write().await.with_context(unwritable)?;
+            }
+        }
+        StoreUse::Claim => {
+            // The running server tests a directory, once it knows that the share is mounted.
+            if store.directory().is_none() {
+                let has_create = Box::pin(store.has_conditional_create()).await;
+                ensure!(
+                    has_create.with_context(unwritable)?,
+                    "{name} has no conditional create; put a store that has one first"
+                );
             }
         }
     }

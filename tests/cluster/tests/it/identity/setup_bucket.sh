@@ -17,3 +17,6 @@ prints "^Warning: the service can't use a store: .*secret access key" set_up -ba
 prints s3://denied/prod cat s1.d/setup.hcl
 set_up -backup=s3://plain/prod > said 2>&1
 fails '' grep -E "can't use a store|conditional create" said
+
+prints 'would fail: s3://plain/prod has no conditional create' \
+  set_up -backup=s3://plain/prod -recover-after=2m -identity=recovery.key

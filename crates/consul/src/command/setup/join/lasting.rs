@@ -109,6 +109,13 @@ pub(super) fn join(
     // The service has been started, so a store that is silent doesn't delay it.
     if has_stores && let Some(why) = test_stores(machine, &role, StoreUse::Join) {
         console.eprintln(format_args!("Warning: {}", unusable_store(machine, &why)));
+    } else if has_stores
+        && settings.recovery.is_some()
+        && let Some(why) = test_stores(machine, &role, StoreUse::Claim)
+    {
+        console.eprintln(format_args!(
+            "Warning: a recovery without a person would fail: {why}\nTo turn it off, repeat this command without -recover-after and -identity"
+        ));
     }
     if machine.has_service {
         wait_for_cluster(&settings, limit, console)?;
