@@ -164,10 +164,11 @@ fn run(command: Command, arguments: &[String], console: &mut Console<'_>) -> Sta
     }
     let outcome = command.run(&parsed, console);
     let is_misused = outcome.as_ref().is_err_and(Failure::is_usage);
+    let failure = outcome.as_ref().err().map(Failure::message).unwrap_or_default();
     let status = outcome.unwrap_or_else(|it| it.report(syntax, console));
     hints::about_token(syntax, console);
     if status == FAILED && !is_misused {
-        hints::about_service_env(syntax, console);
+        hints::about_service_env(syntax, &failure, console);
         versions::hint(syntax, &parsed, console);
     }
     if (status == FAILED || !parsed.has_dashes)

@@ -53,6 +53,11 @@ impl Failure {
         self.is_usage
     }
 
+    /// Returns the message that [`Self::report`] prints first.
+    pub(crate) fn message(&self) -> String {
+        label::shown(&self.cause)
+    }
+
     /// Makes the command end with this status instead of [`FAILED`].
     pub(crate) fn with_status(self, status: Status) -> Self {
         Self { status, ..self }
@@ -74,7 +79,7 @@ impl Failure {
 
     /// Prints the failure of the command with this syntax to standard error, and returns the exit status.
     pub(crate) fn report(self, syntax: &Syntax, console: &mut Console<'_>) -> Status {
-        console.eprintln(label::shown(&self.cause));
+        console.eprintln(self.message());
         if self.is_usage {
             console.eprintln(syntax.hint());
         }

@@ -19,9 +19,33 @@ pub(crate) const FILE_NAME: &str = "consul.env";
 /// The size of the largest file that is accepted.
 const SIZE_MAX: u64 = 1 << 20;
 
-/// For each cloud, the prefix of its variables, and the folder in a user's home in which its tools keep a login.
-const CLOUDS: [(&str, &str); 3] =
-    [("AWS_", ".aws"), ("AZURE_", ".azure"), ("GOOGLE_", ".config/gcloud")];
+struct Cloud {
+    /// The prefix of its variables.
+    prefix: &'static str,
+    /// The folder in a user's home in which its tools keep a login.
+    folder: &'static str,
+    /// How the URLs of its stores begin.
+    scheme: &'static str,
+}
+
+const CLOUDS: [Cloud; 3] = [
+    Cloud { prefix: "AWS_", folder: ".aws", scheme: "s3://" },
+    Cloud { prefix: "AZURE_", folder: ".azure", scheme: "az://" },
+    Cloud { prefix: "GOOGLE_", folder: ".config/gcloud", scheme: "gs://" },
+];
+
+impl Cloud {
+    /// Returns whether a user with these variables has a variable or a login for it.
+    fn is_set_up(&self, own: &BTreeMap<String, String>) -> bool {
+        let has_variable = own.iter().any(|(name, value)| {
+            // These two name no credentials.
+            let is_neutral = name.ends_with("_REGION") || name == "AWS_EC2_METADATA_DISABLED";
+            name.starts_with(self.prefix) && !is_neutral && !value.is_empty()
+        });
+        has_variable
+            || own.get("HOME").is_some_and(|home| Path::new(home).join(self.folder).exists())
+    }
+}
 
 /// Reads the variables as the service gets them. The file is optional, as in the service's unit.
 pub(crate) fn read(config_dir: &Path) -> io::Result<BTreeMap<String, String>> {
@@ -38,14 +62,28 @@ pub(crate) fn read(config_dir: &Path) -> io::Result<BTreeMap<String, String>> {
     Ok(syntax::parse(&text))
 }
 
-/// Returns why the file gives no credentials to a user who may read it.
-pub(crate) fn fault(config_dir: &Path) -> Option<String> {
+/// Returns whether the message of a failure names a cloud for which the user would have got the service's variables.
+pub(crate) fn is_missed(own: &BTreeMap<String, String>, failure: &str) -> bool {
+    CLOUDS.iter().any(|cloud| {
+        let is_named = failure.contains(cloud.prefix) || failure.contains(cloud.scheme);
+        is_named && !cloud.is_set_up(own)
+    })
+}
+
+/// Returns why the file gives no credentials. Most users may not read it, so that counts only if they are [missed](is_missed).
+pub(crate) fn fault(config_dir: &Path, is_missed: bool) -> Option<String> {
     let error = read(config_dir).err()?;
-    if error.kind() == ErrorKind::PermissionDenied {
-        return None;
+    describe(&config_dir.join(FILE_NAME), &error, is_missed)
+}
+
+fn describe(path: &Path, error: &io::Error, is_missed: bool) -> Option<String> {
+    let cause = format!("cannot read {}: {}", path.display(), gocompat::reason(error));
+    if error.kind() != ErrorKind::PermissionDenied {
+        return Some(cause);
     }
-    let path = config_dir.join(FILE_NAME);
-    Some(format!("cannot read {}: {}", path.display(), gocompat::reason(&error)))
+    is_missed.then(|| {
+        format!("{cause}. If the store needs them, put 'sudo --preserve-env=CONSUL_HTTP_TOKEN' before this command")
+    })
 }
 
 /// Returns a user's variables, with those of the service for each cloud for which the user has no set-up.
@@ -58,19 +96,13 @@ pub(crate) fn with_credentials(
     let mut variables = own.clone();
     // Most users may not read it, and most commands need no credentials. One that fails names the file's `fault`.
     let Ok(of_service) = read(config_dir) else { return variables };
-    for (prefix, folder) in CLOUDS {
-        let has_variable = own.iter().any(|(name, value)| {
-            // These two name no credentials.
-            let is_neutral = name.ends_with("_REGION") || name == "AWS_EC2_METADATA_DISABLED";
-            name.starts_with(prefix) && !is_neutral && !value.is_empty()
-        });
-        let has_login = own.get("HOME").is_some_and(|home| Path::new(home).join(folder).exists());
-        if has_variable || has_login {
+    for cloud in &CLOUDS {
+        if cloud.is_set_up(own) {
             continue;
         }
         for (name, value) in &of_service {
             let is_unset = own.get(name).is_none_or(String::is_empty);
-            if name.starts_with(prefix) && is_unset {
+            if name.starts_with(cloud.prefix) && is_unset {
                 variables.insert(name.clone(), value.clone());
             }
         }
@@ -108,6 +140,26 @@ mod tests {
     }
 
     #[test]
+    fn a_file_that_the_user_may_not_read_is_named_if_its_cloud_has_failed() {
+        let denied = io::Error::from(ErrorKind::PermissionDenied);
+        let no_region = "S3 requires a region; set AWS_REGION";
+        for (variable, failure, is_named) in [
+            ("SHELL", no_region, true),
+            ("AWS_REGION", "cannot list s3://backups/prod", true),
+            ("AZURE_CLIENT_ID", no_region, true),
+            ("AWS_PROFILE", no_region, false),
+            ("SHELL", "/mnt/backups not found", false),
+        ] {
+            let own = BTreeMap::from([(variable.to_owned(), "a".to_owned())]);
+            let text = describe(Path::new("/c/consul.env"), &denied, is_missed(&own, failure));
+            let text = text.unwrap_or_default();
+            let names_file =
+                text.starts_with("cannot read /c/consul.env: ") && text.contains("sudo");
+            assert_eq!(names_file, is_named, "{variable} {failure}: {text}");
+        }
+    }
+
+    #[test]
     fn the_file_may_be_saved_as_on_windows() {
         let folder = tempfile::tempdir().unwrap();
         let text = "\u{feff}A=é\r\nB='b'\r\n";
@@ -123,12 +175,12 @@ mod tests {
     fn only_a_missing_file_counts_as_empty() {
         let folder = tempfile::tempdir().unwrap();
         assert_eq!(read(folder.path()).unwrap(), BTreeMap::new());
-        assert_eq!(fault(folder.path()), None);
+        assert_eq!(fault(folder.path(), true), None);
         let too_large = vec![b'#'; (1 << 20) + 1];
         for (bytes, cause) in [(&b"A=a\nB=\xe9\n"[..], "line 2"), (&too_large, "larger than 1 MiB")]
         {
             std::fs::write(folder.path().join(FILE_NAME), bytes).unwrap();
-            let fault = fault(folder.path()).unwrap();
+            let fault = fault(folder.path(), false).unwrap();
             assert!(fault.contains("consul.env: ") && fault.contains(cause), "{fault}");
         }
     }

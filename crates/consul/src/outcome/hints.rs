@@ -109,9 +109,15 @@ pub(crate) fn about_token(syntax: &Syntax, console: &mut Console<'_>) {
 }
 
 /// Says after the failure of a command that can use stores that the service's file has given it no credentials.
-pub(crate) fn about_service_env(syntax: &Syntax, console: &mut Console<'_>) {
-    let uses_stores = syntax.find("identity").is_some() || syntax.find("encrypt-to").is_some();
-    if uses_stores && let Some(fault) = service_env::fault(service_env::CONFIG_DIR.as_ref()) {
+pub(crate) fn about_service_env(syntax: &Syntax, failure: &str, console: &mut Console<'_>) {
+    let store_flags = ["identity", "encrypt-to", "aws-s3-bucket"];
+    if !store_flags.into_iter().any(|name| syntax.find(name).is_some()) {
+        return;
+    }
+    // An agent gets the variables from its unit, and must not run as root.
+    let is_missed =
+        !syntax.name.ends_with("agent") && service_env::is_missed(&console.env, failure);
+    if let Some(fault) = service_env::fault(service_env::CONFIG_DIR.as_ref(), is_missed) {
         console.eprintln(format_args!("Warning: the service's credentials were not used: {fault}"));
     }
 }
