@@ -42,6 +42,13 @@ pub(super) fn run(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, 
     let client = http::client(parsed, console)?;
     let identity = read_identity(flags.identity, &client, console)?;
     let mut request = RecoveryRequest { plan: String::new(), identity };
+    // The server answers only when a heartbeat that may be due has stayed away.
+    console.eprintln(
+        "Examining the servers and the stores. Right after a loss, this may take a minute...",
+    );
+    if !flags.yes && !flags.dry_run && !question::can_ask(console) {
+        console.eprintln("Without a terminal and without -yes, this only shows the plan.");
+    }
     let plan = http::block_on(ask_for_plan(&client, &request))?;
     if plan.has_leader {
         report_leader(&plan, parsed, console);

@@ -80,6 +80,7 @@ Store  Index
 /far   -      denied
 
 Recover from s1.
+Examining the servers and the stores. Right after a loss, this may take a minute...
 Warning: s2 may have later writes
 ";
     assert_eq!(run(&mock.address, "-dry-run -yes"), (0, expected.to_owned()));
@@ -99,6 +100,16 @@ fn nothing_starts_without_consent_a_possible_plan_and_a_need() {
         let printed = run(&mock.address, flags);
         assert!(printed.0 == status && printed.1.contains(text), "{changes}: {printed:?}");
         assert_eq!(sent(&mock, "Plan"), [""], "{changes}");
+    }
+}
+
+#[test]
+fn the_wait_and_the_missing_consent_are_named_before_the_server_has_a_plan() {
+    let mock = MockAgent::tcp(|_| MockResponse::status(503, "it is starting"));
+    for (flags, lacks_consent) in [("", true), ("-yes", false), ("-dry-run", false)] {
+        let (_, printed) = run(&mock.address, flags);
+        assert!(printed.starts_with("Examining the servers"), "{flags}: {printed}");
+        assert_eq!(printed.contains("without -yes"), lacks_consent, "{flags}: {printed}");
     }
 }
 
