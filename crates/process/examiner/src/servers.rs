@@ -1,6 +1,8 @@
 //! Makes this agent's report, and fetches those of the servers. None of this needs a leader.
 
+use std::collections::BTreeSet;
 use std::fmt;
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -150,8 +152,16 @@ impl Reporter {
 
     /// Returns this agent's report if it is a client agent, and the facts about every server.
     pub(super) async fn survey(&self, token: &Text) -> (Option<Report>, Vec<Server>) {
+        let survey = |targets| self.survey_once(targets, token).boxed();
+        survey_current(|| self.targets(), survey).boxed().await
+    }
+
+    async fn survey_once(
+        &self,
+        targets: Vec<Target>,
+        token: &Text,
+    ) -> (Option<Report>, Vec<Server>) {
         let pool = self.new_pool();
-        let targets = self.targets();
         let servers: Vec<_> = targets
             .iter()
             .map(|target| self.examine(&pool, target, &targets, token).boxed())
@@ -394,6 +404,28 @@ impl Reporter {
     }
 }
 
+/// Surveys the servers that `list` returns, and once more if they have changed meanwhile.
+///
+/// The probe of a lost machine takes seconds, in which its replacement may join and get a vote, as after a rebuild. The reports
+/// would then name voters that were never asked, which would count as voters that can't vote.
+async fn survey_current<F: Future>(
+    list: impl Fn() -> Vec<Target>,
+    survey: impl Fn(Vec<Target>) -> F,
+) -> F::Output {
+    let targets = list();
+    let surveyed = identities(&targets);
+    let facts = survey(targets).await;
+    let current = list();
+    if identities(&current) == surveyed {
+        return facts;
+    }
+    survey(current).await
+}
+
+fn identities(targets: &[Target]) -> BTreeSet<(u64, SocketAddr)> {
+    targets.iter().map(|target| (target.id, target.rpc.address)).collect()
+}
+
 fn raft_state(consensus: &Consensus, election_timeout: Duration) -> Raft {
     let (status, (voted_for, stalled)) = (consensus.status(), consensus.vote_and_stall());
     let has_contact = status.last_contact.is_some_and(|ago| ago < election_timeout);
@@ -451,4 +483,40 @@ fn to_peer(peer: consensus::Peer) -> Peer {
 
 fn now_ms() -> i64 {
     jiff::Timestamp::now().as_millisecond()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+    use std::future::ready;
+
+    use super::*;
+
+    fn target((id, host): (u64, u8)) -> Target {
+        let address = SocketAddr::from(([10, 0, 0, host], 8300));
+        let rpc = ServerAddress { address, node: format!("s{host}"), datacenter: "dc1".to_owned() };
+        Target { rpc, id, member: None }
+    }
+
+    #[test]
+    fn servers_that_were_replaced_during_a_survey_are_surveyed_again() {
+        let before = [(1, 1), (2, 2)];
+        for (after, expected) in [
+            ([(2, 2), (1, 1)], (1, vec![1, 2])),
+            ([(1, 1), (7, 2)], (2, vec![1, 7])),
+            ([(1, 1), (2, 22)], (2, vec![1, 2])),
+        ] {
+            let surveys = Cell::new(0);
+            let list = || {
+                let servers = if surveys.get() == 0 { before } else { after };
+                Vec::from(servers.map(target))
+            };
+            let survey = |targets: Vec<Target>| {
+                surveys.set(surveys.get() + 1);
+                ready(Vec::from_iter(targets.iter().map(|target| target.id)))
+            };
+            let ids = survey_current(list, survey).now_or_never().unwrap();
+            assert_eq!((surveys.get(), ids), expected, "{after:?}");
+        }
+    }
 }
