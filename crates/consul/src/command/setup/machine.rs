@@ -320,17 +320,37 @@ impl Machine {
 
     /// Says how to start the agent without the service.
     pub(super) fn print_command_line(&self, console: &mut Console<'_>) {
-        let [config, data] = [&self.config_dir, &self.data_dir]
-            .map(|dir| quote(&dir.to_string_lossy()).into_owned());
-        let user = if self.ids().is_some() && self.ids() == platform::account(USER) {
-            format!(" as the user {USER}")
-        } else {
-            String::new()
-        };
-        console.println(format_args!(
-            "Start the agent{user} with:\n  consul agent -config-dir={config} -data-dir={data}"
-        ));
+        let is_for_user = self.ids().is_some() && self.ids() == platform::account(USER);
+        let has_variables = !self.variables.is_empty();
+        console.println(start_advice(&self.config_dir, &self.data_dir, is_for_user, has_variables));
     }
+}
+
+/// Returns the commands that do what the service's unit does. With `is_for_user`, the agent must run as the service's user.
+fn start_advice(
+    config_dir: &Path,
+    data_dir: &Path,
+    is_for_user: bool,
+    has_variables: bool,
+) -> String {
+    let word = |path: &Path| quote(&path.to_string_lossy()).into_owned();
+    let agent =
+        format!("consul agent -config-dir={} -data-dir={}", word(config_dir), word(data_dir));
+    if !has_variables {
+        let user = if is_for_user { format!(" as the user {USER}") } else { String::new() };
+        return format!("Start the agent{user} with:\n  {agent}");
+    }
+    // The service's user may not read the file.
+    let (shell, switch) = if is_for_user {
+        (" in a shell of root", format!("runuser -u {USER} -- "))
+    } else {
+        ("", String::new())
+    };
+    let file = word(&config_dir.join(service_env::FILE_NAME));
+    format!(
+        "Start the agent{shell} with:\n  set -a; . {file}; set +a\n  {switch}{agent}\n\
+         For a shell, a value in that file needs single quotes if it has a blank or a character such as ; or $."
+    )
 }
 
 /// Reads what `setup.hcl` says, if it exists.
@@ -352,4 +372,24 @@ fn read_role(path: &Path) -> Result<Role> {
 
 pub(super) fn write_error(path: &Path, error: &io::Error) -> anyhow::Error {
     anyhow!("Error writing {}: {}", path.display(), gocompat::reason(error))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_start_by_hand_gets_the_variables_of_the_service() {
+        let agent = "consul agent -config-dir=/c -data-dir=/d";
+        let load = "set -a; . /c/consul.env; set +a";
+        for (is_for_user, has_variables, expected) in [
+            (false, false, format!("with:\n  {agent}")),
+            (true, false, format!("as the user consul with:\n  {agent}")),
+            (false, true, format!("with:\n  {load}\n  {agent}\n")),
+            (true, true, format!("root with:\n  {load}\n  runuser -u consul -- {agent}\n")),
+        ] {
+            let text = start_advice(Path::new("/c"), Path::new("/d"), is_for_user, has_variables);
+            assert!(text.contains(&expected), "{text}");
+        }
+    }
 }
