@@ -36,6 +36,8 @@ eventually at 5 consul kv put kept yes
 eventually consul snapshot sync
 
 prints '^false$' on s1 1 join "${server[@]}" server.token
+prints 'no longer recovers' on s1 1 join -dry-run -backup="$PWD/store" server.token
+prints 'no longer has the key' on s1 1 join -dry-run -backup="$PWD/store" -recover-after=1h server.token
 prints '^false$' on c1 5 join client.token
 prints 'Restart the agent' on c1 5 join -zone=b client.token
 prints 'zone = "b"' cat c1.d/setup.hcl

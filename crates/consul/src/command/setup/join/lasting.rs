@@ -59,6 +59,7 @@ pub(super) fn join(
     };
     let role = choose_role(machine, &request, has_joined, console)?;
     let settings = machine.settings(&role)?;
+    warn_of_dropped_recovery(&machine.earlier, &settings, console);
     let mut copies = Vec::from_iter(copy_of_token(machine, token, &settings)?);
     if let Some(file) = &request.server.identity {
         // A cluster that has run may have other keys by now, and its status checks this one.
@@ -269,6 +270,24 @@ impl SecretCopy {
             handover::keep_numbered(&self.path, console)?;
         }
         rename(&scratch, &self.path, Existing::Replace)
+    }
+}
+
+/// Names what the recovery loses because this run lacks a flag of an earlier one. That is also how it is turned off.
+fn warn_of_dropped_recovery(earlier: &Role, settings: &Settings, console: &mut Console<'_>) {
+    let Some(earlier) = &earlier.unattended else { return };
+    let Some(recovery) = &settings.recovery else {
+        if earlier.recover_after.is_some() {
+            console.eprintln(
+                "Warning: without -recover-after, this server no longer recovers a lost cluster by itself",
+            );
+        }
+        return;
+    };
+    if earlier.identity_file.is_some() && recovery.identity_file.is_none() {
+        console.eprintln(
+            "Warning: without -identity, this server no longer has the key to recover from an encrypted backup",
+        );
     }
 }
 
