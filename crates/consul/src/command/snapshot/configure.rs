@@ -6,7 +6,9 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use backup::location::{normalize_store, parse_store};
-use client::{BackupChange, BackupRules, BackupStatus, BackupTest, Client, QueryOptions};
+use client::{
+    BackupChange, BackupRules, BackupSettings, BackupStatus, BackupTest, Client, QueryOptions,
+};
 use snapshots::seal::Recipient;
 use wording::labeled;
 
@@ -120,6 +122,15 @@ async fn await_tests(
     tests
 }
 
+/// Returns whether a server that could read the backup before this change may lack the key for it afterwards.
+fn outdates_keys(before: &BackupSettings, after: &BackupSettings) -> bool {
+    if before.stores.is_empty() || after.recipients.is_empty() {
+        return false;
+    }
+    let is_retired = |key: &String| !after.recipients.contains(key);
+    before.recipients.is_empty() || before.recipients.iter().any(is_retired)
+}
+
 pub(crate) fn configure(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, Failure> {
     let mut change = change(parsed)?;
     if ConfigureFlags::read(parsed).dry_run {
@@ -167,6 +178,12 @@ pub(crate) fn configure(parsed: &Parsed, console: &mut Console<'_>) -> Result<St
                 console.println("'consul snapshot status' shows when the first snapshot is saved.");
             }
         })?;
+        if outdates_keys(&before, &after.settings) {
+            console.eprintln(
+                "Warning: the backup needs the new key from now on. On each server that has -recover-after, \
+                 repeat 'consul setup join' with the new key in -identity",
+            );
+        }
         let failed = tests.iter().find(|it| it.failure.is_some() && change.add.contains(&it.store));
         failed.map_or(Ok(()), |BackupTest { server, store, .. }| {
             anyhow::bail!(labeled!("the settings have {store}, but {server} can't use it"))

@@ -833,6 +833,19 @@ fn without_a_store_the_cluster_names_it() {
     }
 }
 
+#[test]
+fn a_change_of_the_key_names_the_servers_that_recover_by_themselves() {
+    for (former_key, is_named) in [("age1former", true), (RECIPIENT, false)] {
+        let mock = MockAgent::tcp(move |request| {
+            let has_new_key = String::from_utf8_lossy(&request.body).contains(RECIPIENT);
+            backup_to("/b", if has_new_key { RECIPIENT } else { former_key })
+        });
+        let printed = run(&mock, &["configure", &format!("-encrypt-to={RECIPIENT}")], b"");
+        assert_eq!(printed.status, 0, "{printed:?}");
+        assert_eq!(printed.stderr.contains("-recover-after"), is_named, "{printed:?}");
+    }
+}
+
 /// Runs a snapshot command whose buckets are those of this mock.
 fn run_with_bucket(bucket: &MockAgent, words: &[&str]) -> Output {
     let endpoint = format!("http://{}", bucket.address);
