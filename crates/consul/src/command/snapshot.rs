@@ -34,7 +34,8 @@ macro_rules! describe_with_file {
              s3://bucket/key, gs://bucket/name, az://container/name or \
              az://account.blob.core.windows.net/container/name.\n\n\
              Cloud storage is configured by the environment variables of the providers' own tools: AWS_ACCESS_KEY_ID, \
-             AWS_SECRET_ACCESS_KEY, AWS_SESSION_TOKEN, AWS_REGION, and AWS_S3_ENDPOINT for S3-compatible storage; \
+             AWS_SECRET_ACCESS_KEY, AWS_SESSION_TOKEN, AWS_REGION, and AWS_ENDPOINT_URL or AWS_S3_ENDPOINT for \
+             S3-compatible storage; \
              GOOGLE_APPLICATION_CREDENTIALS; AZURE_STORAGE_ACCOUNT_NAME and AZURE_STORAGE_ACCOUNT_KEY, or \
              AZURE_STORAGE_CONNECTION_STRING. Without credentials there, ~/.aws/credentials and the role of the \
              machine are used."

@@ -39,7 +39,8 @@ pub(crate) const RELEASE: Syntax = Syntax {
             cluster lost most of its state. After its next snapshot, the agent removes those that its retention rules \
             don't keep. Restore or copy what you need first.\n\n\
             If snapshots or changes are missing from the store, record that you accept their loss. The status then passes again.\n\n\
-            STORE is given as for 'consul snapshot list', which shows what is held.",
+            STORE is given as for 'consul snapshot list', which shows what is held. It is required, unless \
+            flags or files name the store, or you give -timeline or -owner.",
     example: "consul snapshot release /var/backups/consul\n\
               consul snapshot release -timeline=0b9e52c4 /var/backups/consul s3://backups/dc1\n\
               consul snapshot release -config-dir=/etc/consul-snapshot.d",
@@ -50,7 +51,9 @@ pub(crate) fn release(parsed: &Parsed, console: &mut Console<'_>) -> Result<Stat
     let names = match &parsed.arguments[..] {
         // A release lets snapshots go, so the command line must say where. A choice concerns all of the cluster's stores.
         [] if !has_storage_settings(parsed) && !parsed.has_any(OwnerFlag::TABLE) => {
-            return Err(Failure::usage("Missing STORE argument"));
+            return Err(Failure::usage(
+                "Missing STORE argument. A release lets snapshots go, so name their store, which 'consul snapshot list' shows",
+            ));
         }
         [] | [_] => vec![stores::argument(parsed).map_err(Failure::usage)?],
         several => several.iter().map(|it| Some(it.as_str())).collect(),

@@ -806,7 +806,7 @@ fn reads_and_writes_cloud_storage() {
     for (words, problem) in [
         (&["inspect", "http://x/y"][..], "Error: unsupported URL scheme http://"),
         (&["list", "-"], "STORE must be a directory or a URL"),
-        (&["release"], "Missing STORE argument"),
+        (&["release"], "Missing STORE argument. A release lets snapshots go, so name"),
         (&["show", "s3://backups/a/b.snap"], "Error: \"b.snap\" is not a snapshot name"),
         (&["show", "s3://backups/a/consul-1.snap"], "Error: snapshot consul-1.snap not found"),
     ] {
