@@ -52,7 +52,7 @@ pub(super) fn about_denial(error: &anyhow::Error, console: &mut Console<'_>) {
     console.eprintln(if message.contains(", and acl_down_policy is ") {
         UNRESOLVED_TOKEN
     } else {
-        "The token lacks that permission: grant it in one of the token's policies, or use another token"
+        "The token lacks that permission: its policies don't grant it, or one denies it. Change them, or use another token"
     });
 }
 
