@@ -195,7 +195,7 @@ fn print(status: &BackupStatus, console: &mut Console<'_>) {
     say(console, &format!("Last rehearsal: {}", rehearsal.as_deref().unwrap_or("never")));
     let reason = match &*status.rehearsal_due {
         "" => return,
-        "never" => "None has succeeded",
+        "never" => "None has succeeded since this cluster was made or rebuilt",
         "keys-changed" => "The key has changed",
         _ => "The last one is more than 90 days old",
     };

@@ -50,6 +50,14 @@ fn names_in(dir: &Path) -> Vec<String> {
 }
 
 #[test]
+fn the_status_says_that_rehearsals_count_from_the_last_rebuild() {
+    let status = json!({"State": "ok", "Destinations": [{}], "RehearsalDue": "never"}).to_string();
+    let mock = saving_with(MockResponse::ok(""), MockResponse::ok(status));
+    let printed = run(&mock, &["status"], b"");
+    assert!(printed.stdout.contains("since this cluster was made or rebuilt"), "{printed:?}");
+}
+
+#[test]
 fn the_status_says_what_the_backup_of_a_cluster_without_its_own_authority_lacks() {
     for is_data_only in [false, true] {
         let status = json!({"State": "ok", "DataOnly": is_data_only}).to_string();

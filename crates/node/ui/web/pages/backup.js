@@ -31,7 +31,10 @@ const TITLES = {
   none: "The servers know of no backup",
 };
 /** @type {Record<string, string>} */
-const REHEARSAL_REASONS = { never: "None has succeeded", "keys-changed": "The key has changed" };
+const REHEARSAL_REASONS = {
+  never: "None has succeeded since this cluster was made or rebuilt",
+  "keys-changed": "The key has changed",
+};
 /** The percentage of the picture that stands for the time before the first span. */
 const EARLIER = 12;
 
