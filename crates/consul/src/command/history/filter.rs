@@ -2,8 +2,10 @@
 
 use anyhow::{Result, anyhow, bail};
 use client::history::{Change, ChangeFilter};
+use client::{Client, QueryOptions};
 use model::{Text, Uuid};
 
+use super::author;
 use crate::flags::{Flag, Parsed, flags};
 use crate::keys;
 
@@ -34,7 +36,7 @@ pub(super) const NEEDS: &str = "-accessor needs a token with acl = \"read\"";
 pub(super) struct Filter {
     /// The conditions that the source of the changes applies.
     pub(super) conditions: ChangeFilter,
-    /// The first characters of an accessor, as lists print them. Only the changes can resolve those of a deleted token.
+    /// The first characters of an accessor, as lists print them.
     accessor_prefix: Option<String>,
 }
 
@@ -57,6 +59,13 @@ impl Filter {
             accessor: whole,
         };
         Ok(Self { conditions, accessor_prefix })
+    }
+
+    /// Makes a shortened accessor a condition if it names one token, so that the servers skip the changes of all others.
+    pub(super) async fn complete_accessor(&mut self, client: &Client, options: &QueryOptions) {
+        if let Some(prefix) = &self.accessor_prefix {
+            self.conditions.accessor = author::only_token(client, options, prefix).await;
+        }
     }
 
     /// Returns whether to show a change that meets the conditions.

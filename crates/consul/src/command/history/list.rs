@@ -192,15 +192,16 @@ pub(crate) fn run(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, 
         return Err(Failure::new("Storage flags and configuration files require -store"));
     }
     http::flags_only(parsed, console, async |client, parsed, console| {
-        let selection = Selection::read(parsed)?;
+        let (mut selection, options) = (Selection::read(parsed)?, http::query_options(parsed));
+        selection.filter.complete_accessor(client, &options).await;
         let mut listing = Listing::new(&selection);
-        read_servers(client, &http::query_options(parsed), &mut listing).await?;
+        read_servers(client, &options, &mut listing).await?;
         let is_empty = listing.rows.is_empty() && listing.changes.is_empty();
         listing.print(console);
         // A token without `operator` read can't learn it.
         if is_empty
             && !selection.is_json
-            && let Ok(status) = client.history_status(&http::query_options(parsed)).await
+            && let Ok(status) = client.history_status(&options).await
             && status.first.index > 0
         {
             let first = settings::record(status.first);

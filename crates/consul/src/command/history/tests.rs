@@ -44,6 +44,13 @@ fn page(changes: impl IntoIterator<Item = Value>, index: u64, more: bool) -> (u1
     (200, json!({"Changes": changes, "Cursor": cursor(index), "More": more, "Gaps": []}))
 }
 
+/// Returns the responses to the search for a short accessor: the present tokens, and those that history has.
+fn tokens(present: &[&str], deleted: &[&str]) -> [(u16, Value); 2] {
+    let present = Vec::from_iter(present.iter().map(|accessor| json!({"AccessorID": accessor})));
+    let deletions = deleted.iter().map(|accessor| change(10, "delete", "token", accessor));
+    [(200, json!(present)), page(deletions, 10, false)]
+}
+
 fn gone(reason: &str) -> (u16, Value) {
     (410, json!({"Reason": reason, "From": 5, "To": 7, "Cursor": cursor(99)}))
 }
@@ -115,10 +122,31 @@ fn rows_name_cascades_gaps_and_differences() {
 
 #[test]
 fn the_first_characters_of_an_accessor_select() {
-    for (accessor, lines) in [("6F1C20AA", 2), ("7", 0)] {
+    for (accessor, lines) in [("6F1C", 2), ("7", 0)] {
         let mock = agent([page([change(9, "create", "kv", "a")], 9, false)]);
         let printed = run(&mock, &format!("history list -accessor={accessor}"));
         assert_eq!((printed.status, printed.stdout.lines().count()), (0, lines));
+    }
+}
+
+#[test]
+fn the_servers_get_the_whole_accessor_if_only_one_token_has_its_first_characters() {
+    let own = "6f1c20aa-0000-0000-0000-000000000000";
+    let twin = "6f1c20aa-1111-0000-0000-000000000000";
+    let other = "7f1c20aa-0000-0000-0000-000000000000";
+    for (search, is_indexed) in [
+        (tokens(&[own, other], &[]), true),
+        (tokens(&[], &[own]), true),
+        (tokens(&[own], &[twin]), false),
+        (tokens(&[], &[]), false),
+    ] {
+        let changes = page([change(9, "create", "kv", "a")], 9, false);
+        let mock = agent(search.into_iter().chain([changes]));
+        let printed = run(&mock, "history list -accessor=6F1C20AA");
+        assert_eq!((printed.status, printed.stdout.lines().count()), (0, 2), "{printed:?}");
+        let requests = mock.request_lines();
+        assert!(requests[1].contains("kind=token&prefix=6f1c20aa&"), "{requests:?}");
+        assert_eq!(requests[2].contains(&format!("accessor={own}")), is_indexed, "{requests:?}");
     }
 }
 
@@ -209,9 +237,9 @@ fn a_job_is_undone_by_the_short_accessor_and_what_stays_is_listed() {
     let done =
         json!({"Index": 9, "Created": 0, "Changed": 0, "Deleted": 7, "Skipped": 3, "Left": left});
     let own = change(8, "create", "kv", "a");
-    let mock = agent([page([own.clone()], 8, false), (200, done)]);
     let line = "history undo -author=6F1C20AA -since=5 -skip-changed";
     let accessor = "6f1c20aa-0000-0000-0000-000000000000";
+    let mock = agent(tokens(&[], &[accessor]).into_iter().chain([(200, done)]));
     assert_eq!(
         run(&mock, line).stdout,
         format!(
@@ -222,12 +250,13 @@ fn a_job_is_undone_by_the_short_accessor_and_what_stays_is_listed() {
         )
     );
     let request = format!("PUT /v1/history/undo?author={accessor}&since=5&skip-changed=");
-    assert_eq!(mock.request_lines()[1], request);
+    assert_eq!(mock.request_lines()[2], request);
 
     let mut twin = own.clone();
     twin["Author"]["Accessor"] = json!("6f1c20aa-1111-0000-0000-000000000000");
     for (changes, expected) in [(vec![own, twin], "is ambiguous"), (vec![], "no change by")] {
-        let printed = run(&agent([page(changes, 8, false)]), line);
+        let mock = agent(tokens(&[], &[]).into_iter().chain([page(changes, 8, false)]));
+        let printed = run(&mock, line);
         assert!(printed.status == 1 && printed.stderr.contains(expected), "{printed:?}");
     }
 }
