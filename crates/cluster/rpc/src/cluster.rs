@@ -5,7 +5,6 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::TryFutureExt as _;
 use futures::future::{BoxFuture, Either};
 use model::{
     Command, CommandResponse, Error, Operation, OperationResponse, Peers, ReadRequest,
@@ -136,10 +135,18 @@ impl Cluster {
         Box::pin(tokio::time::timeout_at(deadline, response)).await.unwrap_or_else(late)
     }
 
-    /// Tells the subscriptions of an error, with the token and the datacenter of its request.
-    fn note_error(&self, caller: Option<(Text, Text)>, error: &Error) {
-        if let Some((token, datacenter)) = caller {
-            self.subscriptions.note_error(&token, &datacenter, error);
+    /// Tells the subscriptions of an error, or the copies of a success, with the token and the datacenter of the request.
+    fn note_outcome(&self, caller: Option<(Text, Text)>, error: Option<&Error>) {
+        let Some((token, datacenter)) = caller else { return };
+        match error {
+            Some(error) => self.subscriptions.note_error(&token, &datacenter, error),
+            None => self.note_served(&token, &datacenter),
+        }
+    }
+
+    fn note_served(&self, token: &Text, datacenter: &Text) {
+        if let Some(copies) = self.copies() {
+            copies.note_served(token, datacenter);
         }
     }
 
@@ -200,7 +207,9 @@ impl Cluster {
             Some(_) => Box::pin(self.read_fresh(request, options)),
             None => read_whole(&self.backend, request, options),
         };
-        read.inspect_err(move |error| self.note_error(caller, error))
+        futures::FutureExt::inspect(read, move |result| {
+            self.note_outcome(caller, result.as_ref().err())
+        })
     }
 
     async fn read_fresh(
@@ -232,7 +241,7 @@ impl Cluster {
         let is_caller = !matches!(command, Command::Acl(_) | Command::AclSet(_));
         let caller = is_caller.then(|| (options.token.clone(), options.datacenter.clone()));
         let result = self.backend.write(command, options).await;
-        let result = result.inspect_err(|error| self.note_error(caller, error));
+        self.note_outcome(caller, result.as_ref().err());
         result.map_err(|error| match error.kind() {
             // Only for writes: lock holders retry their reads after status 500 alone.
             Error::Busy(cause) => Error::Overloaded { retry_seconds: 1, cause: cause.clone() },

@@ -171,7 +171,11 @@ impl Cluster {
             let started = Instant::now();
             let read =
                 pages::read_streaming(&self.backend, request.clone(), options.clone(), is_copied);
-            match read.await {
+            let result = read.await;
+            if result.is_ok() {
+                self.note_served(&options.token, &options.datacenter);
+            }
+            match result {
                 Ok(found) if self.is_too_stale(options.consistency, &found.meta) => {
                     options.consistency = Consistency::Default;
                     options.wait = options.wait.saturating_sub(started.elapsed());
@@ -206,6 +210,10 @@ impl Cluster {
             let started = Instant::now();
             let result = self.subscriptions.read(query, options, cache, is_copied).await;
             options.wait = options.wait.saturating_sub(started.elapsed());
+            // The subscription of a copied list tells the copies of its token.
+            if !is_copied && matches!(result, Some(Ok(_))) {
+                self.note_served(&options.token, &options.datacenter);
+            }
             match result {
                 Some(Ok(found)) if self.is_too_stale(options.consistency, &found.meta) => {
                     (options.consistency, cache) = (Consistency::Default, None);

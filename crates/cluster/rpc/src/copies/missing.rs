@@ -14,7 +14,7 @@ pub(crate) enum NoCopy {
     )]
     OutsideFolders,
     #[error(
-        "the rights of this token are unknown; the agent learns them when the token reads while a server answers"
+        "the rights of this token are unknown; the agent learns them from the same read while a server answers"
     )]
     UnknownToken,
     #[error(

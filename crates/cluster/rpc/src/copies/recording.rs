@@ -138,6 +138,20 @@ impl Copies {
         }
     }
 
+    /// Notes that the servers have accepted a request. An agent with folders learns the rights of its token in the background.
+    ///
+    /// Any other copy belongs to the token that has read it, so other agents have no use for those rights.
+    pub(crate) fn note_served(&self, token: &Text, datacenter: &Text) {
+        let settings = self.settings();
+        if settings.key_prefixes.is_empty() || settings.is_off || !self.is_local(datacenter) {
+            return;
+        }
+        let is_new = self.0.table.lock().note_served(token, unix_millis());
+        if is_new {
+            self.0.errand_due.notify_one();
+        }
+    }
+
     /// Removes the copies of a token that the servers of a datacenter don't know. A local token is unknown in other ones.
     pub(crate) fn forget_token(&self, token: &Text, datacenter: &Text) {
         let mut table = self.0.table.lock();

@@ -136,6 +136,8 @@ pub(super) struct Reader {
     pub(super) due: Instant,
     /// Whether a server has answered a read of it.
     pub(super) has_read: bool,
+    /// Whether its rights are kept fresh without a copy of its own, since it may ask for a folder in an outage.
+    is_served: bool,
     /// When it has last read, in milliseconds since 1970.
     used: u64,
     /// The folders that the agent may follow with it.
@@ -210,12 +212,35 @@ impl Table {
                 self.readers.remove(&idlest.clone());
             }
             let (hash, due, folders) = (TokenHash::of(token), Instant::now(), BTreeSet::new());
-            let reader = Reader { hash, rights: None, due, has_read: false, used: 0, folders };
+            let reader = Reader {
+                hash,
+                rights: None,
+                due,
+                has_read: false,
+                is_served: false,
+                used: 0,
+                folders,
+            };
             self.readers.insert(token.clone(), reader);
         }
         let reader = self.readers.get_mut(token).expect("it was just added");
         reader.used = now;
         reader
+    }
+
+    /// Makes a reader of a token that the servers have accepted, and returns whether it is a new one.
+    ///
+    /// Such tokens get only half of the room, so that they displace no reader of a copy.
+    pub(super) fn note_served(&mut self, token: &Text, now: u64) -> bool {
+        if let Some(reader) = self.readers.get_mut(token) {
+            (reader.is_served, reader.used) = (true, now);
+            return false;
+        }
+        let has_room = self.readers.len() < READERS_MAX / 2;
+        if has_room {
+            self.reader(token, now).is_served = true;
+        }
+        has_room
     }
 
     /// Records the version of a reader's rights. The copies that have come before the first one were made under it.
@@ -328,8 +353,9 @@ impl Table {
         self.remove_all(|_, entry| age(entry.stamp.time, now) > age_max);
         let owners = BTreeSet::from_iter(self.entries.keys().filter_map(|key| key.reader));
         self.readers.retain(|_, reader| {
-            let may_follow = !reader.folders.is_empty() && age(reader.used, now) <= super::AGE_MAX;
-            may_follow || owners.contains(&reader.hash)
+            let may_use_folder = reader.is_served || !reader.folders.is_empty();
+            (may_use_folder && age(reader.used, now) <= super::AGE_MAX)
+                || owners.contains(&reader.hash)
         });
         for entry in self.entries.values_mut() {
             // The responses that were rendered for a subscription that has ended.

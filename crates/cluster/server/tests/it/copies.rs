@@ -226,6 +226,42 @@ async fn a_token_for_a_part_of_a_folder_does_not_hide_that_the_rest_ages() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_folder_serves_the_tokens_that_have_used_only_other_keys() {
+    let env = cluster().await;
+    for token in ["early", "gets", "lists", "writes", "deleted"] {
+        set_rules(&env, token, r#"key "" { policy = "write" }"#).await;
+    }
+    // An agent without folders learns no rights from such a read.
+    let agent = Agent::start(&env, Settings { key_prefixes: Vec::new(), ..settings(None) });
+    assert_eq!(value(&agent, "other", "early").await, "missing");
+    sleep(2 * SECOND).await;
+
+    let agent = agent.restart(&env, settings(None)).await;
+    value(&agent, "config/pool", "all").await;
+    for token in ["gets", "deleted"] {
+        assert_eq!(value(&agent, "other", token).await, "missing");
+    }
+    agent.read(KvList { prefix: "other/".into() }, default("lists")).await.unwrap();
+    let options = rpc::WriteOptions { token: "writes".into(), ..rpc::WriteOptions::default() };
+    agent.cluster.write(set("other", "x"), options).await.unwrap();
+    // The rights stay fresh, although these tokens have no copy of their own.
+    sleep(3 * TTL).await;
+    write(&env, Command::AclDelete(TokenId("deleted".into()))).await;
+    sleep(TTL).await;
+
+    begin_outage(&env).await;
+    for (token, expected) in [
+        ("gets", "first"),
+        ("lists", "first"),
+        ("writes", "first"),
+        ("deleted", "error"),
+        ("early", "error"),
+    ] {
+        assert_eq!(value(&agent, "config/pool", token).await, expected, "{token}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_key_that_a_session_holds_is_never_served_and_fails_its_lists() {
     let env = cluster().await;
     lock(&env, "config/db/leader").await;
