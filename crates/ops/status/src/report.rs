@@ -109,6 +109,7 @@ pub async fn collect(client: &Client, remedy: Remedy) -> Result<Report> {
     if let Some(unreachable) = leader.as_ref().err().and_then(servers_unreachable) {
         // Without a server no token can be resolved, so nothing else is known.
         let _ = client.acl_notices().take();
+        let unexamined = findings.as_ref().err().map(without_doctor);
         let mut findings = findings.unwrap_or_default();
         findings.retain(|finding| finding.severity <= Warning);
         let cause = outage::take_cause(&mut findings).unwrap_or(unreachable);
@@ -116,6 +117,7 @@ pub async fn collect(client: &Client, remedy: Remedy) -> Result<Report> {
             report.add_members(&members, outage::names_servers(&findings));
         }
         report.problems.extend(findings);
+        report.problems.extend(unexamined);
         outage::merge(cause, &mut report.problems);
         return Ok(report);
     }
@@ -181,6 +183,18 @@ fn servers_unreachable(error: &anyhow::Error) -> Option<Finding> {
     Some(Critical.finding("servers", message).remedy(
         "Check that the servers run, and that their RPC port is open. The agent's log has a diagnosis",
     ))
+}
+
+/// Says why the report of an agent that reaches no server lacks the doctor's findings.
+fn without_doctor(error: &anyhow::Error) -> Finding {
+    let message = format!("what this agent knows by itself is not shown: {}", plain_text(error));
+    let finding = Unchecked.finding("doctor", message);
+    match error.downcast_ref::<client::Error>() {
+        Some(client::Error::Unexpected { code: 403, .. }) => finding.remedy(
+            "Use the token in acl.tokens.agent_recovery, or one that has read this agent's status before the outage",
+        ),
+        _ => finding,
+    }
 }
 
 /// Returns why a request has failed, without its HTTP status.

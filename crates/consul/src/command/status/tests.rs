@@ -178,6 +178,16 @@ fn a_server_that_waits_for_a_cluster_says_why() {
 }
 
 #[test]
+fn a_token_that_no_server_resolves_is_named_as_the_cause_of_a_short_report() {
+    let changes =
+        json!({"/v1/status/leader": 500, "/v1/agent/members": [], "/v1/agent/doctor": null});
+    let printed = run(&changes, "pretty");
+    let expected = "\nUNCHECKED doctor: what this agent knows by itself is not shown: Permission denied. \
+                    Use the token in acl.tokens.agent_recovery";
+    assert!(printed.status == 2 && printed.stdout.contains(expected), "{printed:?}");
+}
+
+#[test]
 fn a_server_without_a_leader_shows_why_it_does_not_recover() {
     let found = json!({"Severity": "critical", "Check": "recovery", "Message": "on s1: no store", "Remedy": ""});
     let changes = json!({
