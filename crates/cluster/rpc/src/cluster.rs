@@ -16,7 +16,7 @@ use protocol::{
 };
 use tokio::time::Instant;
 
-use crate::copies::Accepted;
+use self::outage::Fallback;
 use crate::remote::unexpected_response;
 use crate::subscriptions::Subscriptions;
 use crate::{ByteStream, pages};
@@ -94,8 +94,7 @@ pub struct Cluster {
     pub(crate) subscriptions: Arc<Subscriptions>,
     max_stale: Option<Duration>,
     deadline: Option<Instant>,
-    /// The old data that its reads accept.
-    accepted: Option<Accepted>,
+    fallback: Fallback,
 }
 
 impl fmt::Debug for Cluster {
@@ -109,7 +108,7 @@ impl Cluster {
     pub fn new(backend: impl Backend) -> Self {
         let backend: Arc<dyn Backend> = Arc::new(backend);
         let subscriptions = Arc::new(Subscriptions::new(Arc::clone(&backend)));
-        Self { backend, subscriptions, max_stale: None, deadline: None, accepted: None }
+        Self { backend, subscriptions, max_stale: None, deadline: None, fallback: Fallback::Error }
     }
 
     /// Returns a handle that repeats a stale read on the leader if its server has not heard from one for longer than `limit`.
@@ -183,7 +182,7 @@ impl Cluster {
         request: ReadRequest,
         options: ReadOptions,
     ) -> impl Future<Output = Result<WithMeta<ReadResponse>, Error>> {
-        if self.accepted.is_none() && self.deadline.is_none() {
+        if matches!(self.fallback, Fallback::Error) && self.deadline.is_none() {
             return Either::Left(self.read_servers(request, options));
         }
         match self.copies_for(&request, &options) {

@@ -23,6 +23,17 @@ pub(super) enum Form {
     List(Option<CacheControl>),
 }
 
+/// What the reads of a handle get while no server answers.
+#[derive(Clone, Copy)]
+pub(super) enum Fallback {
+    /// The error of the outage.
+    Error,
+    /// The same, which for a stale read goes on to say that it has no copy.
+    ExplainedError,
+    /// The copies that they accept.
+    Copies(Accepted),
+}
+
 /// Adds the result of [`Cluster::exclusion`] to the error of that read.
 pub(super) fn with_exclusion(error: Error, exclusion: Option<NoCopy>) -> Error {
     match exclusion {
@@ -35,7 +46,21 @@ impl Cluster {
     /// Returns a handle whose reads get the agent's copies while no server answers, as far as their settings permit.
     #[must_use]
     pub fn accepting_copies(self, accepted: Accepted) -> Self {
-        Self { accepted: Some(accepted), ..self }
+        Self { fallback: Fallback::Copies(accepted), ..self }
+    }
+
+    /// Returns a handle for the reads over HTTP that never get a copy. In an outage, the error of a stale one says so.
+    #[must_use]
+    pub fn without_copies(self) -> Self {
+        Self { fallback: Fallback::ExplainedError, ..self }
+    }
+
+    /// Returns the old data that its reads accept.
+    fn accepted(&self) -> Option<Accepted> {
+        match self.fallback {
+            Fallback::Copies(accepted) => Some(accepted),
+            Fallback::Error | Fallback::ExplainedError => None,
+        }
     }
 
     /// Returns the agent's copies, if it keeps any.
@@ -49,18 +74,22 @@ impl Cluster {
         request: &ReadRequest,
         options: &ReadOptions,
     ) -> Option<Copies> {
-        let accepted = self.accepted?;
+        let accepted = self.accepted()?;
         self.copies().filter(|copies| copies.concern(request, options, accepted.interface))
     }
 
-    /// Returns why the copies don't concern a stale read over HTTP, if a setting could change that.
+    /// Returns why the copies don't concern a stale read over HTTP; `None` for any other read.
     pub(super) fn exclusion(&self, request: &ReadRequest, options: &ReadOptions) -> Option<NoCopy> {
-        let accepts_old_data = self.accepted?.interface == Interface::Http
-            && options.consistency == Consistency::Stale;
-        if !accepts_old_data || self.backend.reads_own_state(options) {
+        if options.consistency != Consistency::Stale || self.backend.reads_own_state(options) {
             return None;
         }
-        self.copies()?.exclusion(request)
+        match self.fallback {
+            Fallback::Copies(accepted) if accepted.interface == Interface::Http => {
+                Some(self.copies()?.exclusion(request))
+            }
+            Fallback::ExplainedError => self.copies().map(|_| NoCopy::NeverCopied),
+            Fallback::Copies(_) | Fallback::Error => None,
+        }
     }
 
     /// Waits for a response that any server can give, until the servers count as silent.
@@ -83,7 +112,7 @@ impl Cluster {
         response: Pin<&mut impl Future<Output = Result<T, Error>>>,
     ) -> Result<T, Error> {
         let response = pin!(self.in_time(response));
-        if self.accepted.is_some() { self.unless_silent(response).await } else { response.await }
+        if self.accepted().is_some() { self.unless_silent(response).await } else { response.await }
     }
 
     /// Reads a list from a subscription that follows the servers. Returns `None` if there is none, or if its data is old.
@@ -93,7 +122,7 @@ impl Cluster {
         mut options: ReadOptions,
         cache: Option<CacheControl>,
     ) -> Option<Result<Subscribed, Error>> {
-        let is_copied = self.accepted.is_some();
+        let is_copied = self.accepted().is_some();
         let read = self.fetch_subscribed(query, &mut options, cache, is_copied);
         match self.while_answering(pin!(read.map(Option::transpose))).await.transpose()? {
             Ok(found) if is_copied && lacks_leader(&found.meta) => None,
@@ -130,7 +159,7 @@ impl Cluster {
         form: Form,
     ) -> BoxFuture<'_, Result<Fetched, Error>> {
         Box::pin(async move {
-            let accepted = self.accepted.ok_or_else(unexpected_response)?;
+            let accepted = self.accepted().ok_or_else(unexpected_response)?;
             let need =
                 if options.consistency == Consistency::Stale { Need::Server } else { Need::Leader };
             let wait_ends = (options.index > 0).then(|| Instant::now() + options.wait);

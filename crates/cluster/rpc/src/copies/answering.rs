@@ -37,7 +37,8 @@ impl Copies {
         };
         let age = age(entry.stamp.time, unix_millis());
         if entry.stamp.index <= newer_than || age >= accepted.age_max.min(AGE_MAX) {
-            return Err(NoCopy::TooOld);
+            let is_followed = self.settings().services || keys::path(request).is_some();
+            return Err(if is_followed { NoCopy::TooOld } else { NoCopy::NotFollowed });
         }
         let is_one_key = matches!(request, ReadRequest::KvGet(_));
         let is_long = (entry.bytes > INLINE_BYTES_MAX && !is_one_key) || options.criteria.is_some();

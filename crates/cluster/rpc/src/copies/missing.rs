@@ -10,6 +10,10 @@ pub(crate) enum NoCopy {
     #[error("acl.down_policy is \"deny\", which turns all copies off; remove that setting")]
     Off,
     #[error(
+        "this kind of read never has one; only plain reads of the catalog, of health and of the folders in offline.key_prefixes do"
+    )]
+    NeverCopied,
+    #[error(
         "only the folders in offline.key_prefixes have one, in the agent's own datacenter; add the folder there"
     )]
     OutsideFolders,
@@ -25,10 +29,12 @@ pub(crate) enum NoCopy {
         "this folder is not kept for this token; read a key in it while a server answers, and check 'consul doctor'"
     )]
     FolderNotKept,
+    #[error("the one that it has is too old; raise max_stale or stale-if-error")]
+    TooOld,
     #[error(
         "the one that it has is too old; raise max_stale or stale-if-error, or set offline.services to keep lists current"
     )]
-    TooOld,
+    NotFollowed,
     #[error(
         "the rights of this token have changed; the same read leaves a new one while a server answers"
     )]
@@ -57,17 +63,15 @@ impl NoCopy {
 }
 
 impl Copies {
-    /// Returns the setting because of which the copies don't [concern](Self::concern) a stale read over HTTP.
-    ///
-    /// Returns `None` if no setting would give that kind of read a copy.
-    pub(crate) fn exclusion(&self, request: &ReadRequest) -> Option<NoCopy> {
+    /// Returns why the copies don't [concern](Self::concern) a stale read over HTTP.
+    pub(crate) fn exclusion(&self, request: &ReadRequest) -> NoCopy {
         let is_of_keys = keys::path(request).is_some();
         if self.settings().is_off && (is_of_keys || subject::is_of_catalog(request)) {
-            Some(NoCopy::Off)
+            NoCopy::Off
         } else if is_of_keys {
-            Some(NoCopy::OutsideFolders)
+            NoCopy::OutsideFolders
         } else {
-            None
+            NoCopy::NeverCopied
         }
     }
 }

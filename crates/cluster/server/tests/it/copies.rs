@@ -319,6 +319,33 @@ async fn an_error_says_why_a_read_has_no_copy() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_error_advises_only_a_setting_that_would_give_the_read_a_copy() {
+    for services in [false, true] {
+        let env = cluster().await;
+        let agent = Agent::start(&env, Settings { services, ..settings(None) });
+        nodes(&agent, web(false), stale("all")).await;
+        begin_outage(&env).await;
+
+        let young = Accepted { interface: Interface::Http, age_max: Duration::ZERO };
+        let demanding = agent.cluster.clone().accepting_copies(young);
+        let text = demanding.read(web(false), stale("all")).await.unwrap_err().to_string();
+        assert!(text.contains("too old"), "{text}");
+        assert_eq!(text.contains("set offline.services"), !services, "{text}");
+
+        for cluster in [agent.cluster.clone(), agent.cluster.clone().without_copies()] {
+            for (options, is_explained) in [(stale("all"), true), (default("all"), false)] {
+                let text = cluster.read(model::SessionList, options).await.unwrap_err().to_string();
+                assert_eq!(
+                    text.contains("this kind of read never has one"),
+                    is_explained,
+                    "{text}"
+                );
+            }
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_token_that_has_ended_gets_nothing() {
     let env = cluster().await;
     let agent = Agent::start(&env, settings(None));

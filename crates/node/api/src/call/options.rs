@@ -101,7 +101,10 @@ impl Call<'_> {
         let limit = asked.or(configured);
         let cluster = limit.map_or_else(|| cluster.clone(), |limit| cluster.with_max_stale(limit));
         let may_have_copy = self.is_discovery() || self.request.path().starts_with(b"/v1/kv/");
-        if !may_have_copy || self.query.is_on("leader") {
+        if !may_have_copy {
+            return cluster.without_copies();
+        }
+        if self.query.is_on("leader") {
             return cluster;
         }
         // With `offline.services`, the setting doesn't make a default read worse off.
