@@ -17,7 +17,7 @@ const NEED_LEADER: [&str; 8] = [
 
 /// What follows from an outage.
 const EFFECTS: [&str; 3] = [
-    "Meanwhile writes fail, and so do reads that don't accept stale data.",
+    "Meanwhile writes fail, and so do reads that don't accept stale data, unless the setting `offline` covers them.",
     "DNS has only stale answers, which may name failed instances.",
     "The state of services, backup and capacity is unknown.",
 ];

@@ -58,6 +58,9 @@ struct Release {
     consul_version: String,
     servers: usize,
     clients: usize,
+    /// The servers of this release that have failed, which the problems name.
+    #[serde(skip)]
+    failed_servers: usize,
 }
 
 #[derive(Debug, Serialize)]
@@ -278,11 +281,20 @@ impl Report {
             let (servers, clients) = counts.entry((release, version)).or_default();
             *(if MemberTags::parse(&member.tags).is_server() { servers } else { clients }) += 1;
         }
+        let failed_servers = |release: Option<&String>| {
+            let failed = members.iter().filter(|member| {
+                member.status == Member::FAILED
+                    && member.tags.get(RELEASE_TAG) == release
+                    && MemberTags::parse(&member.tags).is_server()
+            });
+            failed.count()
+        };
         let releases = counts.into_iter().map(|((release, version), (servers, clients))| Release {
             release: release.cloned(),
             consul_version: version.unwrap_or_default().to_owned(),
             servers,
             clients,
+            failed_servers: failed_servers(release),
         });
         self.releases = Some(releases.collect());
         let refused = members.iter().filter(|it| it.status == Member::ALIVE && is_refused(it));
@@ -438,7 +450,11 @@ impl Fullness {
 
 impl Release {
     fn describe(&self) -> String {
-        let Self { release, consul_version, servers, clients } = self;
+        let Self { release, consul_version, servers, clients, failed_servers } = self;
+        let servers = match (servers, failed_servers) {
+            (0, 1..) => format!("{failed_servers} failed"),
+            _ => servers.to_string(),
+        };
         let unnamed = || format!("HashiCorp's or too old, as Consul {consul_version}");
         let name = release.clone().unwrap_or_else(unnamed);
         format!("{name} (servers: {servers}, clients: {clients})")

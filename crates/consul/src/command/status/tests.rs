@@ -106,6 +106,12 @@ fn what_is_broken_or_unknown_is_named() {
             2,
             "s3://b: denied",
         ),
+        (
+            "agent/members",
+            json!([member("s1", "consul", 4), member("n1", "node", 1)]),
+            0,
+            "0.7.0 (servers: 1 failed, clients: 1)",
+        ),
         ("operator/backup", Value::Null, 1, "Backup:             unknown"),
         (
             "operator/autopilot/state",
@@ -214,7 +220,7 @@ fn a_missing_leader_is_reported_once_with_its_effects() {
 CRITICAL  leader: no leader: 1 of 3 voters can vote. Act.
     s2 does not respond
     s3 does not respond
-    Meanwhile writes fail, and so do reads that don't accept stale data.
+    Meanwhile writes fail, and so do reads that don't accept stale data, unless the setting `offline` covers them.
     DNS has only stale answers, which may name failed instances.
     The state of services, backup and capacity is unknown.
 WARNING   agents: failed: n1
