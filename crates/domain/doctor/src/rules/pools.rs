@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use super::leader;
 use crate::Finding;
 use crate::Severity::{Critical, Warning};
-use crate::facts::{Agent, FailedJoin};
+use crate::facts::{Agent, FailedJoin, Port, Server};
 
 pub(super) fn name_conflicts(facts: &Agent) -> impl Iterator<Item = Finding> {
     let conflicts: BTreeSet<_> = facts.reports().flat_map(|it| &it.pools.name_conflicts).collect();
@@ -27,7 +27,8 @@ pub(super) fn joins(facts: &Agent) -> Vec<Finding> {
     for report in facts.reports() {
         if leader::is_missing(facts) {
             let failed = report.pools.lan_joins.iter().filter(|it| !(it.is_partial && has_formed));
-            findings.extend(failed.map(|it| failed_join(&report.node, "LAN", it)));
+            let unexplained = failed.filter(|join| !is_to_stopped_server(facts, join));
+            findings.extend(unexplained.map(|it| failed_join(&report.node, "LAN", it)));
         }
         if report.remote_servers.is_empty() {
             let failed = report.pools.wan_joins.iter();
@@ -35,6 +36,20 @@ pub(super) fn joins(facts: &Agent) -> Vec<Finding> {
         }
     }
     findings
+}
+
+/// Returns whether a join went to the host of a known server that answers on no port. Another finding names that server, and
+/// no setting is at fault.
+fn is_to_stopped_server(facts: &Agent, join: &FailedJoin) -> bool {
+    let is_stopped = |server: &Server| {
+        let has_gossip =
+            facts.reports().any(|report| report.reaches(&server.peer.name, Port::Gossip));
+        !facts.is_up(server) && !facts.refuses_rpc(server) && !has_gossip
+    };
+    facts.servers.iter().any(|server| {
+        let Some((host, _)) = server.peer.address.rsplit_once(':') else { return false };
+        join.reason.starts_with(&format!("{host}:")) && is_stopped(server)
+    })
 }
 
 fn failed_join(node: &str, pool: &str, FailedJoin { reason, age, .. }: &FailedJoin) -> Finding {

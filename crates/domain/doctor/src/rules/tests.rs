@@ -548,6 +548,22 @@ fn a_retired_address_matters_only_before_the_bootstrap() {
 }
 
 #[test]
+fn a_join_through_a_stopped_server_blames_no_setting() {
+    for (address, is_running, expected) in
+        [("10.0.0.1:8301", false, 0), ("10.0.0.1:8301", true, 1), ("10.0.0.11:8301", false, 1)]
+    {
+        let mut facts = without_leader();
+        facts.servers[0].peer.address = "10.0.0.1:8300".into();
+        if is_running {
+            refuse_rpc(&mut facts, 0);
+        }
+        let join = FailedJoin { reason: format!("{address}: refused"), age: 3, is_partial: false };
+        report(&mut facts, 1).pools.lan_joins = vec![join];
+        assert_eq!(pools::joins(&facts).len(), expected, "{address} {is_running}");
+    }
+}
+
+#[test]
 fn a_later_term_is_ahead_of_a_longer_log() {
     let mut facts = without_leader();
     raft(&mut facts, 2).last_entry = (1, 50);
