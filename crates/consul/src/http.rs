@@ -7,12 +7,14 @@ use std::future::Future;
 use std::path::PathBuf;
 use std::pin::Pin;
 use std::task::Poll;
+use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, bail};
 use client::{Address, Client, Config, Consistency, QueryOptions, Tls, WriteOptions};
 use credentials::{client_env, token_file};
 use serde::de::DeserializeOwned;
 use tokio::signal::unix::{SignalKind, signal};
+use tokio::sync::oneshot;
 
 use crate::console::Console;
 use crate::flags::{Flag, Parsed, flags};
@@ -282,6 +284,33 @@ pub(crate) async fn interruptible<T>(work: impl Future<Output = Result<T>>) -> R
             _ => "Terminated",
         })),
     }
+}
+
+/// Lets [`interruptible`] work print: if the command doesn't end soon after a signal, a thread ends the process.
+///
+/// Call it outside of a runtime. It holds until the result is dropped.
+pub(crate) fn exit_if_stuck() -> Result<oneshot::Sender<()>> {
+    const GRACE: Duration = Duration::from_secs(1);
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    let runtime = runtime.context("Error starting async runtime")?;
+    let entered = runtime.enter();
+    let stopped = stop_signal(&[SignalKind::hangup()])?;
+    drop(entered);
+    let (guard, dropped) = oneshot::channel::<()>();
+    let watch = async move {
+        let stuck = async move {
+            stopped.await;
+            tokio::time::sleep(GRACE).await;
+        };
+        tokio::select! {
+            biased;
+            _ = dropped => {}
+            () = stuck => std::process::exit(1),
+        }
+    };
+    let thread = std::thread::Builder::new().name("signals".to_owned());
+    thread.spawn(move || runtime.block_on(watch)).context("Error installing signal handlers")?;
+    Ok(guard)
 }
 
 /// Runs `work` until SIGINT, SIGTERM or SIGHUP; returns `None` after a signal.

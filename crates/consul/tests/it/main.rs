@@ -19,6 +19,7 @@ mod events;
 mod files;
 mod health_metrics;
 mod history;
+mod imports;
 mod in_place;
 mod installation;
 mod lock;

@@ -11,10 +11,10 @@ use self::duplicates::Duplicates;
 use super::spool::Entries;
 use crate::console::Console;
 use crate::flags::{Argument, Parsed, Syntax, flags};
-use crate::http::{self, with_client};
+use crate::http;
 use crate::input::Data;
 use crate::keys::{strip_slash, too_many};
-use crate::outcome::{Failure, Status};
+use crate::outcome::{Failure, OK, Status};
 use crate::output::{self, long_json};
 
 flags! {
@@ -57,14 +57,17 @@ pub(crate) fn import(parsed: &Parsed, console: &mut Console<'_>) -> Result<Statu
             reason
         }
     })?;
-    with_client(parsed, console, async |client, console| {
-        writer::write_all(&entries, client, parsed, console).await?;
+    let client = http::client(parsed, console)?;
+    let _guard = http::exit_if_stuck()?;
+    http::block_on(async {
+        writer::write_all(&entries, &client, parsed, console).await?;
         if output::json_is_chosen(parsed) {
             let keys = || entries.iter().map(|entry| entry.map(|entry| entry.key));
             long_json::print(console, &Report { imported: long_json::List(keys) }, b"  ")?;
         }
         Ok(())
-    })
+    })?;
+    Ok(OK)
 }
 
 /// The result with `-format=json`.

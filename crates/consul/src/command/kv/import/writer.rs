@@ -15,7 +15,7 @@ use crate::{http, output};
 /// Under a small budget, one transaction is paid for over minutes.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(600);
 
-/// Writes all keys, up to the first that fails. Unless the result is JSON, it prints each once it is written.
+/// Writes all keys, up to the first that fails or up to a signal. Unless the result is JSON, it prints each once it is written.
 pub(super) async fn write_all(
     entries: &Entries,
     client: &Client,
@@ -27,6 +27,7 @@ pub(super) async fn write_all(
         options: http::write_options(parsed),
         window: Window::default(),
         written: 0,
+        unconfirmed: 0,
         total: entries.len(),
         prints_keys: !output::json_is_chosen(parsed),
         progress: ProgressMeter::of_keys("Importing", entries.len(), console),
@@ -38,12 +39,16 @@ pub(super) async fn write_all(
         condition: PutCondition::Always,
     };
     let mut puts = entries.iter().map(|entry| entry.map(to_put)).peekable();
-    while writer.written < writer.total {
-        let count = writer.window.count();
-        let next = batch::next(&mut puts, count, |put| put.key.len() + put.value.len())?;
-        writer.write(&next, console).await?;
-    }
-    Ok(())
+    let writing = Box::pin(async {
+        while writer.written < writer.total {
+            let count = writer.window.count();
+            let next = batch::next(&mut puts, count, |put| put.key.len() + put.value.len())?;
+            writer.write(&next, console).await?;
+        }
+        anyhow::Ok(())
+    });
+    let ended = http::interruptible(async { Ok(writing.await) }).await;
+    ended.map_err(|signal| writer.interrupted(&signal))?
 }
 
 struct Writer {
@@ -52,6 +57,8 @@ struct Writer {
     window: Window,
     /// The number of keys that the servers have confirmed.
     written: usize,
+    /// While it waits for a response, the number of further keys that may be written.
+    unconfirmed: usize,
     total: usize,
     prints_keys: bool,
     progress: ProgressMeter,
@@ -63,6 +70,7 @@ impl Writer {
         while rest.len() > 1 {
             let (puts, after) = rest.split_at(rest.len().min(self.window.count()));
             let started = Instant::now();
+            self.unconfirmed = puts.len();
             let outcome = self.client.kv_put_all(puts, &self.options).await;
             match outcome {
                 Ok(true) => {
@@ -93,12 +101,13 @@ impl Writer {
     ) -> Result<()> {
         for (position, put) in puts.iter().enumerate() {
             let alone = std::slice::from_ref(put);
+            let unknown = if may_be_written { puts.len() - position } else { 0 };
+            self.unconfirmed = unknown.max(1);
             let outcome = if is_canonical(&put.key) {
                 self.client.kv_put(put, &self.options).await
             } else {
                 self.client.kv_put_all(alone, &self.options).await
             };
-            let unknown = if may_be_written { puts.len() - position } else { 0 };
             match outcome {
                 Ok(true) => self.note_written(alone, console),
                 Ok(false) => {
@@ -123,18 +132,31 @@ impl Writer {
         self.progress.advance(puts.len());
     }
 
+    /// Returns the error of an import that a signal has ended.
+    fn interrupted(&self, signal: &anyhow::Error) -> anyhow::Error {
+        anyhow!(
+            "Error! The import has stopped: {signal:#}\n{} of {} keys were written{}",
+            self.written,
+            self.total,
+            perhaps(self.unconfirmed)
+        )
+    }
+
     /// Returns the error of an import that ends at this key. From it on, `unknown` keys may have been written.
     fn stopped(&self, reason: anyhow::Error, put: &KvPut, unknown: usize) -> anyhow::Error {
-        let perhaps = match unknown {
-            0 => String::new(),
-            more => {
-                format!(", and perhaps the next {more} by a transaction whose outcome is unknown")
-            }
-        };
+        let perhaps = perhaps(unknown);
         let message = format!(
             "Error! Failed writing data for key {}: {reason}\n{} of {} keys were written before it{perhaps}",
             put.key, self.written, self.total
         );
         wording::cause::reword(message, reason)
+    }
+}
+
+/// Returns the end of the sentence that counts the written keys.
+fn perhaps(unknown: usize) -> String {
+    match unknown {
+        0 => String::new(),
+        more => format!(", and perhaps the next {more} by a transaction whose outcome is unknown"),
     }
 }
