@@ -175,7 +175,7 @@ pub(crate) fn to_file(write: impl FnOnce(BufWriter<&mut File>) -> io::Result<()>
 
 pub(crate) fn scratch_error(error: io::Error) -> anyhow::Error {
     anyhow!(
-        "Error writing snapshot file: write {}: {}; TMPDIR names another directory",
+        "Error writing snapshot file: write {}: {}; set TMPDIR to another directory",
         tempfile::env::temp_dir().display(),
         reason(&error)
     )

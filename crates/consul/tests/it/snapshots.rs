@@ -493,7 +493,7 @@ fn an_unusable_tmpdir_is_no_gap() {
         let output = verify.output().unwrap();
         let said = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
         let expected = format!("Error: cannot use a temporary file in {}: ", missing.display());
-        assert!(said.starts_with(&expected) && said.contains("; TMPDIR names"), "{said}");
+        assert!(said.starts_with(&expected) && said.contains("; set TMPDIR to"), "{said}");
         assert_eq!((output.status.code(), said.lines().count()), (Some(1), 1), "{said}");
     }
 }

@@ -42,7 +42,7 @@ pub fn rehearse(fetched: Fetched) -> Result<Rehearsed> {
     let rehearsed = runtime.block_on(Box::pin(rebuild(&settings, dir, snapshot)));
     drop(runtime);
     let rehearsed = rehearsed.with_context(|| {
-        format!("Error rebuilding the cluster in {} (TMPDIR names another place)", dir.display())
+        format!("Error rebuilding the cluster in {} (set TMPDIR for another place)", dir.display())
     })?;
     temporary
         .close()

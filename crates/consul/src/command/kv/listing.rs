@@ -8,6 +8,9 @@ use super::spool::{self, Spool};
 use crate::flags::{Parsed, flags};
 use crate::http;
 
+const BROKEN_OFF: &str = "\nThe list of keys has broken off, perhaps because a server or the agent has stopped. \
+                          Nothing was written; repeat the command.";
+
 flags! {
     /// The flag of the commands that need all keys with a prefix.
     pub(super) struct PartialFlag {
@@ -46,7 +49,10 @@ impl Listing {
 pub(super) async fn list_whole(client: &Client, prefix: &str, parsed: &Parsed) -> Result<Listing> {
     let (options, mut json) = (http::query_options(parsed), Spool::default());
     let meta = client.kv_list_json(prefix, &options, |piece| json.append(piece)).await;
-    let meta = meta.context(http::QUERY_ERROR)?;
+    let has_broken_off = matches!(meta, Err(client::Error::Body(_)));
+    let meta = meta.context(http::QUERY_ERROR).map_err(|error| {
+        if has_broken_off { wording::cause::append(error, BROKEN_OFF) } else { error }
+    })?;
     if meta.is_filtered && !PartialFlag::read(parsed).allow_partial {
         let is_folder = prefix.is_empty() || prefix.ends_with('/');
         let slash = if is_folder { "" } else { "end the prefix with a slash if it is a folder, " };

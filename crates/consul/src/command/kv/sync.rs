@@ -177,11 +177,13 @@ async fn write(
         let key = writes.get(*at).map_or("", |write| write.key.as_str());
         format!("\n  {}: {}", escape::field(key), escape::field(reason))
     });
-    Err(anyhow!(
-        "the servers have refused these keys:{}\n\
-         If an index is stale, another client has changed that key during the sync, and its value was kept.",
-        lines.collect::<String>()
-    ))
+    let mut text: String = lines.collect();
+    if refusals.iter().any(|(_, reason)| reason.contains("index is stale")) {
+        text.push_str(
+            "\nIf an index is stale, another client has changed that key during the sync, and its value was kept.",
+        );
+    }
+    Err(anyhow!("the servers have refused these keys:{text}"))
 }
 
 /// Returns the error of a sync that has ended before its last change.

@@ -436,6 +436,7 @@ fn an_export_whose_response_breaks_off_prints_nothing() {
     });
     let printed = run(&mock, &["kv", "export"], b"");
     assert_eq!((printed.status, printed.stdout.as_str()), (1, ""));
+    assert!(printed.stderr.contains("Nothing was written; repeat the command.\n"), "{printed:?}");
 }
 
 #[test]

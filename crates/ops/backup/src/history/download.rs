@@ -27,7 +27,7 @@ pub enum ReadError {
 /// A rebuild keeps its temporary files in the data directory.
 fn remedy() -> &'static str {
     let is_of_variable = tempfile::env::temp_dir() == std::env::temp_dir();
-    if is_of_variable { "; TMPDIR names another directory" } else { "" }
+    if is_of_variable { "; set TMPDIR to another directory" } else { "" }
 }
 
 /// Downloads a snapshot or a change object as it is stored; `None` if the store says that it doesn't have it.

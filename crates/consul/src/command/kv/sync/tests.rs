@@ -93,9 +93,11 @@ fn each_write_has_a_condition_and_keeps_the_flags() {
 #[test]
 fn a_write_that_fails_stops_the_sync_and_is_not_repeated() {
     let stale = r#"{"Errors":[{"OpIndex":1,"What":"index is stale"}]}"#;
+    let denied = r#"{"Errors":[{"OpIndex":1,"What":"Permission denied"}]}"#;
     let two: &[_] = &[("a", "a"), ("b", "b")];
     for (files, response, expected) in [
-        (two, MockResponse::status(409, stale), "\n  app/b: index is stale\n"),
+        (two, MockResponse::status(409, stale), "\n  app/b: index is stale\nIf an index is stale"),
+        (two, MockResponse::status(409, denied), "\n  app/b: Permission denied\n0 of 2 changes"),
         (two, MockResponse::status(409, "{}"), "0 of 2 changes were written. "),
         (two, MockResponse::status(507, "full"), "507 (full)\n0 of 2 changes were written. "),
         (&two[..1], MockResponse::ok("false"), "\n  app/a: index is stale\n"),
