@@ -63,6 +63,8 @@ pub struct Fetched {
     pub state: State,
     /// The highest rank of a generation that the backup has recorded.
     pub rank: u64,
+    /// The prefixes of the keys that the lost cluster's history left out.
+    pub unrecorded_prefixes: Vec<String>,
     /// The heartbeats that must have stopped; `None` if the operator overrules them, or no cluster is replaced.
     pub heartbeats: Option<Heartbeats>,
     /// Whether a warning has said that later writes may exist.
@@ -158,6 +160,7 @@ async fn load(settings: &Settings, dir: &Path, snapshot: Snapshot) -> Result<Reb
     let options = RebuildOptions {
         is_clone: purpose == Purpose::Clone,
         skipped_prefixes,
+        unrecorded_prefixes: fetched.unrecorded_prefixes.into_iter().map(Text::from).collect(),
         rank_min: fetched.rank.saturating_add(1),
     };
     let server = start(settings, dir, None).await?;

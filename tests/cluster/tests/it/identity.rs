@@ -47,7 +47,7 @@ scripts!(joining, moving, renewal, upkeep, disaster, rebuild, new_key, datacente
 
 scripts!(intrusion, stores, sharing, apart, setup);
 
-scripts!(retired_key, unmounted, configured);
+scripts!(retired_key, exclusions, unmounted, configured);
 scripts!(reports);
 scripts!(sources);
 scripts!(gossip_key);

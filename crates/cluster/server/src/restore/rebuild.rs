@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use locks::Mutex;
+use model::history::{Configure, HistoryOp};
 use model::{Command, Error, Index, RestoreBegin, RestoreCommit, Text, TokenId, TokenKind};
 use rpc::{ByteStream, RestoreSummary};
 use state::archive::{Header, Loader, UnknownRecords};
@@ -39,6 +40,8 @@ pub struct RebuildOptions {
     pub is_clone: bool,
     /// The prefixes of the keys that such a copy leaves out.
     pub skipped_prefixes: Vec<Text>,
+    /// The prefixes of the keys that history must not record. No snapshot has this setting.
+    pub unrecorded_prefixes: Vec<Text>,
     /// The lowest rank of the new generation, whatever the clock says.
     pub rank_min: u64,
 }
@@ -61,6 +64,7 @@ pub(crate) async fn rebuild(
     source: RebuildSource,
 ) -> Result<Rebuilt, Error> {
     let RebuildOptions { is_clone, rank_min, .. } = options;
+    exclude_from_history(restorer, &options.unrecorded_prefixes).await?;
     let (trust, summary) = match source {
         RebuildSource::Archive(archive, margin) => {
             let (mut checked, Exact) =
@@ -87,6 +91,20 @@ pub(crate) async fn rebuild(
     let view = restorer.local.state.view();
     let has_first_token = trust.cluster().is_some_and(|it| manages(&view, &it.management_token));
     Ok(Rebuilt { trust, has_first_token, summary })
+}
+
+/// Sets the exclusions of history. The timeline that the restore begins then has them too.
+async fn exclude_from_history(restorer: &Restorer, prefixes: &[Text]) -> Result<(), Error> {
+    if prefixes.is_empty() {
+        return Ok(());
+    }
+    let settings = Configure {
+        exclude_prefixes: Some(prefixes.to_vec()),
+        timeline: restorer.local.ids.generate(),
+        ..Configure::default()
+    };
+    let command = Command::History(Box::new(HistoryOp::Configure(settings)));
+    restorer.proposer.propose(command).await.map(drop)
 }
 
 /// Loads the state of an archive. It blocks, which delays nobody, since the server is alone and has no listener.

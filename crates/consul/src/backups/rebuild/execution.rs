@@ -134,12 +134,17 @@ impl Execution<'_, '_> {
         point: Option<(RecordId, String)>,
     ) -> Chosen {
         let rank = self.listings.iter().map(|it| it.timelines.highest_rank).max().unwrap_or(0);
+        let unrecorded_prefixes = match store {
+            Some(at) => self.listings[at].timelines.newest_exclusions().to_vec(),
+            None => Vec::new(),
+        };
         let store = store.map(|at| self.listings[at].settings.clone());
         let mut heartbeats = self.successor.and_then(|successor| successor.heartbeats);
         if let Some(heartbeats) = &mut heartbeats {
             heartbeats.skip(self.known);
         }
-        let fetched = Fetched { state, rank, heartbeats, has_doubts: self.has_doubts };
+        let has_doubts = self.has_doubts;
+        let fetched = Fetched { state, rank, unrecorded_prefixes, heartbeats, has_doubts };
         Chosen { fetched, point, store }
     }
 

@@ -256,6 +256,12 @@ pub struct Timelines {
 }
 
 impl Timelines {
+    /// Returns the prefixes of the keys that the cluster's history left out last. Only the note of a snapshot has them.
+    pub fn newest_exclusions(&self) -> &[String] {
+        let noted = self.all.iter().rfind(|timeline| timeline.origin.is_some());
+        noted.map_or(&[], |timeline| &timeline.exclude_prefixes)
+    }
+
     /// Sorts the contents of a store into timelines, and these by their ids. [`Self::of`] also judges them.
     pub fn new(snapshots: &[Listed], objects: &[StoredChanges]) -> Self {
         let mut found = Self::default();
