@@ -1,6 +1,7 @@
 /**
  * Measures every page with 5,000 instances and 50,000 keys for `cargo xtask bench console`. It prints the worst results
- * as JSON, and each page's on the standard error. Arguments choose the pages whose address contains one of them.
+ * as JSON, and each page's on the standard error, with the frames a second at which it scrolls.
+ * Arguments choose the pages whose address contains one of them.
  */
 
 import { setTimeout } from "node:timers/promises";
@@ -11,6 +12,7 @@ import { inParallel, lock, register, seedKeys } from "./support/seed.js";
 const INSTANCES = 5000;
 const KEYS = 50_000;
 const SAMPLES = 3;
+const SCROLLED_FRAMES = 60;
 /** A refresh has ended when no byte has arrived for this long. Pages poll every five seconds. */
 const QUIET_MS = 700;
 
@@ -85,8 +87,22 @@ function noteFirstRow(selector) {
   observer.observe(document, { subtree: true, childList: true });
 }
 
+/** Runs in the page: scrolls in each frame, turning at the ends, and returns the frames a second. @param {number} frames */
+async function measureScrolling(frames) {
+  let step = 100;
+  await new Promise(requestAnimationFrame);
+  const start = performance.now();
+  for (let frame = 0; frame < frames; frame++) {
+    const before = scrollY;
+    scrollBy(0, step);
+    if (scrollY === before) step = -step;
+    await new Promise(requestAnimationFrame);
+  }
+  return (1000 * frames) / (performance.now() - start);
+}
+
 /**
- * Returns the median time to the first row with an empty cache, and the kilobytes that a reload receives.
+ * Returns the median time to the first row with an empty cache, the kilobytes that a reload receives, and the frame rate.
  * A reload repeats every request of the page, so no live update moves more.
  * @param {string} url @param {string} selector
  */
@@ -116,9 +132,15 @@ async function measure(url, selector) {
   await load();
   await setTimeout(QUIET_MS);
   await until(() => Date.now() - lastAt > QUIET_MS);
+  // The page polls while it scrolls, which would add to the bytes.
+  const size = bytes / 1000;
+  const rate = await page.evaluate(measureScrolling, SCROLLED_FRAMES);
   await page.close();
-  return { time: times.sort((a, b) => a - b)[SAMPLES >> 1], size: bytes / 1000 };
+  return { time: times.sort((a, b) => a - b)[SAMPLES >> 1], size, rate };
 }
+
+/** @param {number} value */
+const column = (value) => value.toFixed(0).padStart(6);
 
 const browser = await launchBrowser();
 const chosen = process.argv.slice(2);
@@ -131,8 +153,8 @@ for (const [at, [services, nodes]] of CATALOGS.entries()) {
   const agent = await startCluster(services, nodes);
   console.error(`${services} services on ${nodes} nodes`);
   for (const [path, selector] of pages) {
-    const { time, size } = await measure(`${agent.url}/ui/dc1/${path}`, selector);
-    console.error(`${time.toFixed(0).padStart(6)} ms ${size.toFixed(0).padStart(5)} kB  ${path}`);
+    const { time, size, rate } = await measure(`${agent.url}/ui/dc1/${path}`, selector);
+    console.error(`${column(time)} ms ${column(size)} kB ${column(rate)} frames/s  ${path}`);
     [worst.slowest, worst.largest] = [Math.max(worst.slowest, time), Math.max(worst.largest, size)];
   }
   await agent.kill();
