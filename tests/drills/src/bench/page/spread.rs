@@ -87,6 +87,8 @@ fn fail_check(
     has_own_tokens: bool,
     is_busy: bool,
 ) -> Result<Vec<f64>> {
+    // An aborted attempt may have left it critical, and the agent defers an update that changes only the output.
+    system.cluster.agents[CLIENT].try_request("PUT", "/v1/agent/check/pass/failing", b"")?;
     let service = Instance::nth(0).service;
     let ask = |watcher: usize, index, connection: &mut Connection| {
         let path = format!("/v1/health/service/{service}?wait=10m&index={index}");
