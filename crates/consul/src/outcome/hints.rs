@@ -49,11 +49,22 @@ pub(super) fn about_denial(error: &anyhow::Error, console: &mut Console<'_>) {
     {
         return;
     }
-    console.eprintln(if message.contains(", and acl_down_policy is ") {
-        UNRESOLVED_TOKEN
-    } else {
-        "The token lacks that permission: its policies don't grant it, or one denies it. Change them, or use another token"
-    });
+    if message.contains(", and acl_down_policy is ") {
+        console.eprintln(UNRESOLVED_TOKEN);
+    } else if is_about_rights(&message) {
+        console.eprintln(
+            "The token lacks that permission: its policies don't grant it, or one denies it. Change them, or use another token",
+        );
+    }
+}
+
+/// Returns whether other policies would mend a denial. That of a second bootstrap, for example, names another reason.
+fn is_about_rights(message: &str) -> bool {
+    match message.split_once("Permission denied: ") {
+        // The second wording is HashiCorp's.
+        Some((_, reason)) => reason.starts_with("requires ") || reason.contains("lacks permission"),
+        None => true,
+    }
 }
 
 /// Returns what to do if nothing listens at the client's address.
@@ -211,5 +222,12 @@ mod tests {
             expected.stderr.extend(notice.map(|it| format!("{}\n", acl_hint(it))));
             assert_eq!(told, expected, "{line} {headers:?}");
         }
+    }
+
+    #[test]
+    fn only_a_missing_permission_is_blamed_on_the_policies() {
+        assert!(is_about_rights("403 (Permission denied)"));
+        assert!(is_about_rights("403 (Permission denied: requires read on the acl)"));
+        assert!(!is_about_rights("403 (Permission denied: the token doesn't come from a login)"));
     }
 }
