@@ -70,7 +70,7 @@ step "making a Debian root"
 mmdebstrap --quiet --variant=apt --include=systemd-sysv,dbus,procps,man-db,rpm,apt-utils,zsh,fish \
   "$(source /etc/os-release && echo "$VERSION_CODENAME")" "$work/fresh"
 
-for script in deb.sh rpm.sh tar.sh replace-deb.sh replace-rpm.sh; do
+for script in deb.sh recovery.sh rpm.sh tar.sh replace-deb.sh replace-rpm.sh; do
   run_in_fresh_root "$script"
 done
 bash "$here/image.sh" "$work/test/new.oci.tar"
