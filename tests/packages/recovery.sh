@@ -20,7 +20,7 @@ prints Saved consul snapshot save first.snap
 prints Success consul kv put order second
 undo=$(consul snapshot restore first.snap 2>&1 | grep -o 'consul history undo [0-9]*')
 prints first consul kv get order
-$undo >/dev/null
+$undo &>/dev/null
 prints second consul kv get order
 
 step "recovery: lose the server, and rebuild it"
@@ -30,7 +30,7 @@ systemctl kill --signal=KILL consul.service
 systemctl stop consul.service
 find /var/lib/consul -mindepth 1 -delete
 rm /etc/consul.d/setup.hcl
-prints admin.env consul setup restore -bind=127.0.0.1 -identity=recovery.key /mnt/backups
+prints "the cluster is backed up" consul setup restore -bind=127.0.0.1 -identity=recovery.key /mnt/backups
 source admin.env
 prints third consul kv get order
 eventually consul snapshot status
