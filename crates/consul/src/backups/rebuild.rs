@@ -93,8 +93,14 @@ pub(crate) fn fetch_for_agent(
         keeps_added: flags.keep_later_settings,
         heartbeats: (!flags.assume_lost).then(|| Heartbeats::new(backup)),
     };
-    let Chosen { fetched, point, .. } =
+    let Chosen { fetched, point, store } =
         fetch(&request, (!flags.clone).then_some(successor), console)?;
+    if store.is_none() {
+        console.eprintln(
+            "Warning: a single snapshot doesn't name the prefixes that history excludes; if the cluster had any, \
+             repeat 'consul history enable -exclude-prefix'",
+        );
+    }
     if let Some((_, description)) = point {
         let why = match request.wish.is_latest() {
             _ if fetched.has_doubts => {

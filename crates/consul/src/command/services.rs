@@ -161,6 +161,9 @@ pub(super) fn deregister(parsed: &Parsed, console: &mut Console<'_>) -> Result<S
 }
 
 fn from_flags(flags: RegisterFlags, check: Option<Json>) -> Result<Service> {
+    if u16::try_from(flags.port).is_err() {
+        bail!("Invalid -port {}: a port is at most 65535", flags.port);
+    }
     let addresses = flags.tagged_address?.into_iter();
     let addresses: Result<Map<_, _>> =
         addresses.map(|(key, text)| Ok((key, tagged_address(&text)?))).collect();
@@ -302,9 +305,14 @@ mod tests {
         mock.run("services register", "-name=web -socket=/run/web.sock");
         let sent: Value = serde_json::from_slice(&mock.requests()[0].body).unwrap();
         assert_eq!(sent["SocketPath"], "/run/web.sock");
-        for flags in
-            ["", "-port=1", "-port=1 web.hcl", "-name=a -meta=v", "-name=a -tagged-address=wan=h:x"]
-        {
+        for flags in [
+            "",
+            "-port=1",
+            "-name=a -port=80800",
+            "-port=1 web.hcl",
+            "-name=a -meta=v",
+            "-name=a -tagged-address=wan=h:x",
+        ] {
             assert_eq!(mock.run("services register", flags).0, 1, "{flags}");
         }
         assert_eq!(mock.requests(), []);

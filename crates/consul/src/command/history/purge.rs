@@ -74,8 +74,9 @@ pub(crate) fn run(parsed: &Parsed, console: &mut Console<'_>) -> Result<Status, 
             if recurse { (None, name.into()) } else { (Some(name.into()), "".into()) };
         let filter = ChangeFilter { kinds: vec![kind], name, prefix, ..ChangeFilter::default() };
         if is_unknown(client, parsed, filter).await {
+            let for_folder = if recurse { "" } else { ", and use -recurse for a folder" };
             console.eprintln(format_args!(
-                "Warning: history has no change of {subject}; check the name, and use -recurse for a folder."
+                "Warning: history has no change of {subject}; check the name{for_folder}."
             ));
         }
         console.eprintln(REMAINS);

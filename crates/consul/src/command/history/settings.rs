@@ -131,6 +131,12 @@ pub(crate) async fn enable(
     if !given.is_empty() && named.len() == given.len() {
         refuse_dropping(&before, &named)?;
     }
+    for prefix in given.iter().filter(|prefix| prefix.contains(['*', ','])) {
+        console.eprintln(format_args!(
+            "Warning: {prefix:?} excludes only keys that begin with exactly these characters. A prefix has no \
+             wildcards, and each needs its own -exclude-prefix."
+        ));
+    }
     let exclude_prefixes = (!given.is_empty()).then_some(named);
     let change = Configure { enabled: Some(true), exclude_prefixes, ..Configure::default() };
     let after = configure(client, parsed, &change).await?;

@@ -339,6 +339,16 @@ fn warns_of_what_exclusions_and_a_missing_recurse_leave_out() {
 }
 
 #[test]
+fn an_exclusion_that_looks_like_a_pattern_or_a_list_gets_a_warning() {
+    for (prefix, is_suspect) in [("secret/*", true), ("a/,b/", true), ("secret/", false)] {
+        let mock = agent([status(Some(1)), status(Some(2))]);
+        let printed =
+            run(&mock, &format!("history enable -exclude-prefix= -exclude-prefix={prefix}"));
+        assert_eq!((printed.status, printed.stderr.contains("no wildcards")), (0, is_suspect));
+    }
+}
+
+#[test]
 fn an_exclusion_is_dropped_only_on_purpose() {
     for (flags, expected) in [
         ("-exclude-prefix=hot/", 1),

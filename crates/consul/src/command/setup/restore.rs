@@ -197,8 +197,12 @@ fn check_repetition(machine: &Machine, wish: &Wish) -> Result<()> {
 
 /// Reads the files of `-identity`. The service's user may not be able to read them, and must not keep them.
 fn read_keys(rebuild: &RebuildFlags, console: &mut Console<'_>) -> Result<String> {
-    let keys = rebuild.identity.iter().map(|file| texts::read_keys(file, console));
-    Ok(keys.collect::<Result<Vec<_>>>()?.join("\n"))
+    let mut contents = Vec::new();
+    for file in &rebuild.identity {
+        let (_, text) = texts::read_keys(file, console)?;
+        contents.push(text);
+    }
+    Ok(contents.join("\n"))
 }
 
 fn fill_data_dir(

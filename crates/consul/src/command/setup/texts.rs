@@ -7,6 +7,7 @@ use std::path::Path;
 use anyhow::{Context as _, Result};
 use authority::join_token::{self, Invitation};
 use config::Settings;
+use snapshots::seal::Identities;
 use wire::secrets::shown_path;
 use wording::labeled;
 
@@ -26,10 +27,14 @@ pub(super) fn read_token(file: &str, console: &mut Console<'_>) -> Result<Invita
     text.parse().map_err(|error| labeled!("{error}"))
 }
 
-/// Reads the text of recovery keys in a file, or on standard input for `-`.
-pub(super) fn read_keys(file: &str, console: &mut Console<'_>) -> Result<String> {
-    read_argument(file, KEY_BYTES_MAX, console)
-        .with_context(|| format!("Error reading identity file {}", shown_path(Path::new(file))))
+/// Reads the recovery keys in a file, or on standard input for `-`, and returns them with their text.
+pub(super) fn read_keys(file: &str, console: &mut Console<'_>) -> Result<(Identities, String)> {
+    let shown = shown_path(Path::new(file));
+    let text = read_argument(file, KEY_BYTES_MAX, console)
+        .with_context(|| format!("Error reading identity file {shown}"))?;
+    let keys = Identities::read(text.as_bytes())
+        .map_err(|error| labeled!("identity file {shown}: {error}"))?;
+    Ok((keys, text))
 }
 
 /// Reads the join token that an agent with these settings would use.

@@ -7,6 +7,7 @@ consul snapshot build -identity=s1/recovery.key -at=latest old plain.snap
 crash s1
 
 init s2 2 -assume-lost -restore=plain.snap -backup="$PWD/new"
+grep -q 'prefixes that history excludes' s2.log
 grep -q 'can only be read with .*s2/recovery.key' s2.log
 eventually consul snapshot sync
 consul snapshot verify -identity=s2/recovery.key -at=latest new

@@ -103,6 +103,8 @@ rm -r s[123] s[123].d
 place s1 1
 fails 'has the backup of a cluster' consul setup init "${flags[@]}" -backup="$PWD/store" "${servers[@]}"
 fails 'encrypted' consul setup restore "${flags[@]}" store
+echo 'no key' > other.txt
+fails 'identity file other.txt' consul setup restore "${flags[@]}" -identity=other.txt store
 # No server answers, but a heartbeat changes, as if the cluster ran on another network.
 touch store/heartbeats/*
 consul setup restore "${flags[@]}" -identity=recovery.key store > waiting.log 2>&1 &

@@ -201,9 +201,7 @@ fn copy_of_key(
     recipients: &[String],
     console: &mut Console<'_>,
 ) -> Result<Option<SecretCopy>> {
-    let text = texts::read_keys(file, console)?;
-    let keys = Identities::read(text.as_bytes())
-        .map_err(|error| labeled!("identity file {}: {error}", shown_path(Path::new(file))))?;
+    let (keys, text) = texts::read_keys(file, console)?;
     let is_known = keys.recipients().iter().any(|key| recipients.contains(&key.to_string()));
     if !is_known && !recipients.is_empty() {
         console.eprintln(
