@@ -15,4 +15,5 @@ eventually prints vault/ consul history status
 consul kv put vault/secret 1
 consul kv put public 1
 eventually prints public consul history list
-fails '' grep vault/secret <(consul history list)
+consul history list > changes
+fails '' grep vault/secret changes
